@@ -19,9 +19,9 @@ const BATCHES: [u32; 3] = [1, 64, 1024];
 fn frame(log: LogId, records: u32) -> Vec<u8> {
     let (mut builder, value) = (BatchBuilder::new(), vec![7; RECORD_LEN]);
     for _ in 0..records {
-        let none = std::iter::empty::<Header<'_>>();
+        let no_headers = std::iter::empty::<Header<'_>>();
         builder
-            .append(None, Some(&value), none, Timestamp(1_700_000_000_000))
+            .append(None, Some(&value), no_headers, Timestamp(1_700_000_000_000))
             .unwrap();
     }
     let mut out = BytesMut::new();
@@ -43,8 +43,8 @@ fn frames(criterion: &mut Criterion) {
             b.iter(|| crc32c::crc32c(black_box(&bytes)))
         });
         group.bench_function(id("copy"), |b| {
-            let mut into = vec![0; bytes.len()];
-            b.iter(|| into.copy_from_slice(black_box(&bytes)));
+            let mut destination = vec![0; bytes.len()];
+            b.iter(|| destination.copy_from_slice(black_box(&bytes)));
         });
         group.bench_function(id("header"), |b| {
             b.iter(|| FrameHeader::parse(black_box(&bytes), seed).unwrap());

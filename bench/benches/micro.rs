@@ -10,7 +10,7 @@ use std::hint::black_box;
 
 use bytes::{Bytes, BytesMut};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use millrace_bench::limits::{MeshBy, MeshRest, mesh_round_trips};
+use millrace_bench::limits::{MeshChannel, MeshIdleMode, mesh_round_trips};
 use millrace_kafka::{
     PartitionProduceData, ProduceRequest, RequestHeader, TopicProduceData, decode_request,
     encode_request_contiguous,
@@ -37,9 +37,9 @@ const BLOCKS: [usize; 2] = [1024, 8192];
 fn frame(log: LogId, records: u32) -> Bytes {
     let (mut builder, value) = (BatchBuilder::new(), vec![7; RECORD_LEN]);
     for _ in 0..records {
-        let none = std::iter::empty::<Header<'_>>();
+        let no_headers = std::iter::empty::<Header<'_>>();
         builder
-            .append(None, Some(&value), none, Timestamp(1_700_000_000_000))
+            .append(None, Some(&value), no_headers, Timestamp(1_700_000_000_000))
             .unwrap();
     }
     let mut out = BytesMut::new();
@@ -64,7 +64,7 @@ fn append(criterion: &mut Criterion) {
         group.throughput(Throughput::Elements(frames as u64));
         group.bench_function(BenchmarkId::new("frames of 1 KiB", frames), |b| {
             let mut plan = AppendPlan::default();
-            b.iter(|| plan.write_of(frames, black_box(&frame)));
+            b.iter(|| plan.write_frames(frames, black_box(&frame)));
         });
     }
 }
@@ -152,12 +152,14 @@ fn kafka(criterion: &mut Criterion) {
 
 fn mesh(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("mesh, there and back");
-    for by in [MeshBy::Flume, MeshBy::SharedChannels] {
-        for rest in [MeshRest::Awake, MeshRest::Asleep] {
+    for channel_kind in [MeshChannel::Flume, MeshChannel::SharedChannels] {
+        for idle_mode in [MeshIdleMode::Awake, MeshIdleMode::Asleep] {
             group.bench_function(
-                BenchmarkId::new(format!("{by:?}"), format!("{rest:?}")),
+                BenchmarkId::new(format!("{channel_kind:?}"), format!("{idle_mode:?}")),
                 |b| {
-                    b.iter_custom(|count| mesh_round_trips(by, rest, count).unwrap());
+                    b.iter_custom(|count| {
+                        mesh_round_trips(channel_kind, idle_mode, count).unwrap()
+                    });
                 },
             );
         }

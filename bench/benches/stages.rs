@@ -15,7 +15,7 @@ use millrace_model::{LogId, ShardId, TopicId};
 use millrace_net::task_watch::{self, TaskWatch, Work, named};
 
 /// The stages of a batch of a topic with one replica, and of one that is delivered.
-const RECORDED: [Stage; 6] = [
+const RECORDED_STAGES: [Stage; 6] = [
     Stage::Receive,
     Stage::Queue,
     Stage::Append,
@@ -36,7 +36,7 @@ fn stages(criterion: &mut Criterion) {
     let mut times = times.iter().cycle();
     group.bench_function("record a batch", |b| {
         b.iter(|| {
-            for stage in RECORDED {
+            for stage in RECORDED_STAGES {
                 let nanos = times.next().copied().unwrap_or(0);
                 metrics.record(black_box(stage), topic, nanos);
             }

@@ -14,19 +14,19 @@ pub(crate) async fn delete_each<N: Clone, F: Future<Output = Result<(), BenchErr
     timeout: Duration,
     delete: impl Fn(N) -> F,
 ) -> Result<(), (Vec<N>, BenchError)> {
-    let (mut left, mut first, mut timeouts) = (Vec::new(), None, 0);
+    let (mut undeleted, mut first, mut timeouts) = (Vec::new(), None, 0);
     for name in names {
         if timeouts < MAX_TIMEOUTS {
             let response = tokio::time::timeout(timeout, delete(name.clone())).await;
             timeouts = if response.is_err() { timeouts + 1 } else { 0 };
-            match response.unwrap_or(Err(BenchError::Unanswered("a deletion timed out"))) {
+            match response.unwrap_or(Err(BenchError::TimedOut("a deletion timed out"))) {
                 Ok(()) => continue,
                 Err(error) => first = first.or(Some(error)),
             }
         }
-        left.push(name);
+        undeleted.push(name);
     }
-    first.map_or(Ok(()), |error| Err((left, error)))
+    first.map_or(Ok(()), |error| Err((undeleted, error)))
 }
 
 #[cfg(test)]
@@ -38,10 +38,10 @@ mod tests {
         let delete = |name| async move {
             match name {
                 2 => Ok(()),
-                _ => Err(BenchError::Unanswered("refused")),
+                _ => Err(BenchError::TimedOut("refused")),
             }
         };
         let result = delete_each(vec![1, 2, 3], Duration::from_secs(60), delete).await;
-        assert_eq!(result.map_err(|(left, _)| left), Err(vec![1, 3]));
+        assert_eq!(result.map_err(|(undeleted, _)| undeleted), Err(vec![1, 3]));
     }
 }

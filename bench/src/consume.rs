@@ -5,8 +5,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
-use crate::context::{Run, clean_up, close, joined};
-use crate::e2e::ends;
+use crate::context::{Run, clean_up, close, join_clients};
+use crate::e2e::end_offsets;
 use crate::fill::fill;
 use crate::mixed;
 use crate::options::{Kind, Load, StartFrom};
@@ -24,9 +24,9 @@ use crate::window::Window;
 pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     let mut target = Target::open(load).await?;
     let measured = match load.start(Kind::Consume) {
-        StartFrom::Beginning => read_back(&mut target, load).await?,
+        StartFrom::Beginning => consume_prefilled(&mut target, load).await?,
         StartFrom::Tail => {
-            mixed::both(&mut target, load, StartFrom::Tail, |results| {
+            mixed::run_clients(&mut target, load, StartFrom::Tail, |results| {
                 &results.delivered
             })
             .await?
@@ -35,17 +35,23 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
     Ok(close(target, measured).await)
 }
 
-async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchError> {
+async fn consume_prefilled(target: &mut Target, load: &Load) -> Result<Measured, BenchError> {
     let topics = target.topics(load).await?;
     fill(target, &topics, load).await?;
-    let ends = ends(target, &topics).await?;
+    let ends = end_offsets(target, &topics).await?;
     let assigned = read::assigned(&topics, load);
-    let whole = assigned
+    let total_records = assigned
         .iter()
         .map(|(partition_index, _)| ends[partition_index.0].0)
         .sum();
     let (meter, probe) = (target.meter(load)?, target.probe());
-    let run = Run::start(load, Window::all(), Goal::Records(whole), meter, probe);
+    let run = Run::start(
+        load,
+        Window::all(),
+        Goal::Records(total_records),
+        meter,
+        probe,
+    );
     let (_sender, finish) = watch::channel(Finish::At(ends.into()));
     // Opening is measured too, because the broker starts sending as soon as a stream is open.
     let mut consumers = JoinSet::new();
@@ -61,7 +67,7 @@ async fn read_back(target: &mut Target, load: &Load) -> Result<Measured, BenchEr
         .await?;
         consumers.spawn(reader.run(Inspection::Count, run.context.clone(), finish.clone()));
     }
-    let results = joined(consumers).await;
+    let results = join_clients(consumers).await;
     let mut measured = run.end(results, |results| &results.delivered).await;
     clean_up(target, &topics, &mut measured).await;
     Ok(measured)

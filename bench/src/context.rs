@@ -19,7 +19,7 @@ use crate::usage::{Meter, Metering, Usage};
 use crate::window::{Clock, Window};
 
 /// How long a run that ends by count waits for an unresponsive broker.
-const SILENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for deleting the topics after a broker was lost.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,15 +36,15 @@ pub(crate) struct RunContext {
     /// Live counters for the watchdog and the progress bar.
     pub(crate) live: Arc<Live>,
     /// Set when the run stops waiting for outstanding records.
-    pub(crate) given_up: watch::Receiver<bool>,
+    pub(crate) abandoned: watch::Receiver<bool>,
 }
 
 impl RunContext {
     /// Completes when the run stops waiting.
     pub(crate) async fn end(&self) {
-        let mut given_up = self.given_up.clone();
+        let mut abandoned = self.abandoned.clone();
         // The sender is dropped only when the run is over, which also ends the wait.
-        let _ = given_up.wait_for(|given_up| *given_up).await;
+        let _ = abandoned.wait_for(|abandoned| *abandoned).await;
     }
 }
 
@@ -69,18 +69,18 @@ impl Run {
     ) -> Self {
         let clock = Clock::start();
         let live = Arc::new(Live::default());
-        let (sender, given_up) = watch::channel(false);
+        let (sender, abandoned) = watch::channel(false);
         let watched = Arc::clone(&live);
         interrupt::measures(true);
         let watchdog = tokio::spawn(async move {
-            let over = async {
+            let expired = async {
                 match window.deadline() {
                     Some(deadline) => tokio::time::sleep_until(clock.at(deadline).into()).await,
                     None => silence(&watched).await,
                 }
             };
             tokio::select! {
-                () = over => {}
+                () = expired => {}
                 () = interrupt::signalled() => {}
             }
             let _ = sender.send(true);
@@ -97,17 +97,17 @@ impl Run {
                 clock,
                 window,
                 live,
-                given_up,
+                abandoned,
             },
         }
     }
 
-    /// Ends the run after all clients have finished. `counted` selects the track for the headline
+    /// Ends the run after all clients have finished. `select_track` selects the track for the headline
     /// result.
     pub(crate) async fn end(
         self,
         mut results: ClientResults,
-        counted: fn(&ClientResults) -> &Track,
+        select_track: fn(&ClientResults) -> &Track,
     ) -> Measured {
         self.watchdog.abort();
         results.generator_pause = self.pauses.end().await;
@@ -123,11 +123,11 @@ impl Run {
         };
         interrupt::measures(false);
         let is_broken = results.lost.broken_at.is_some();
-        let mut wall = self.context.window.wall(counted(&results).until);
+        let mut wall = self.context.window.wall(select_track(&results).until);
         if interrupt::is_signalled() || is_broken && self.context.load.rate.is_none() {
             // The run may have ended early. A broken open loop keeps its scheduled length.
             let ran = ended.saturating_sub(self.context.window.from);
-            wall = wall.min(ran).max(counted(&results).until);
+            wall = wall.min(ran).max(select_track(&results).until);
         }
         if interrupt::is_signalled() {
             results.error("interrupted before the end of the run");
@@ -148,10 +148,10 @@ impl Run {
     }
 }
 
-/// Completes when no record has been counted for `SILENCE`.
+/// Completes when no record has been counted for `STALL_TIMEOUT`.
 async fn silence(live: &Live) {
     let (mut seen, mut silent) = (live.records(), Duration::ZERO);
-    while silent < SILENCE {
+    while silent < STALL_TIMEOUT {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = live.records();
         silent = if now == seen {
@@ -164,7 +164,7 @@ async fn silence(live: &Live) {
 }
 
 /// Waits for all clients and merges their tallies.
-pub(crate) async fn joined(mut clients: JoinSet<ClientResults>) -> ClientResults {
+pub(crate) async fn join_clients(mut clients: JoinSet<ClientResults>) -> ClientResults {
     let mut sum = ClientResults::default();
     while let Some(results) = clients.join_next().await {
         match results {
@@ -178,13 +178,13 @@ pub(crate) async fn joined(mut clients: JoinSet<ClientResults>) -> ClientResults
 /// Deletes the run's topics. A failure is added to the report's errors, so that the report is still
 /// produced.
 pub(crate) async fn clean_up(target: &Target, topics: &BenchTopics, measured: &mut Measured) {
-    let deleting = target.delete(topics);
+    let deletion = target.delete(topics);
     if measured.tally.lost.broken_at.is_some() {
         // One broker is gone, but others in its cluster may still respond.
-        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, deleting).await;
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, deletion).await;
         return;
     }
-    if let Err(error) = deleting.await {
+    if let Err(error) = deletion.await {
         measured.tally.error(error);
     }
 }

@@ -29,7 +29,7 @@ const KEYS: [&str; 8] = [
 const BATCH_SIZE: u64 = 16_384;
 const LINGER_MS: u32 = 5;
 
-/// Sets the options of `load` that the command line does not have; `is_given` reports that for
+/// Sets the options of `load` that the command line does not have; `is_explicit` reports that for
 /// those with a default. Returns a note if any key is not honoured.
 ///
 /// # Errors
@@ -37,10 +37,10 @@ const LINGER_MS: u32 = 5;
 pub fn apply(
     path: &Path,
     load: &mut Load,
-    is_given: &dyn Fn(&str) -> bool,
+    is_explicit: &dyn Fn(&str) -> bool,
 ) -> Result<Option<String>, String> {
     let ignored = Entries::read(path, &KEYS)
-        .and_then(|file| configure(&file, load, is_given))
+        .and_then(|file| configure(&file, load, is_explicit))
         .map_err(|reason| format!("{}: {reason}", path.display()))?;
     Ok((!ignored.is_empty())
         .then(|| format!("driver keys that are NOT honoured: {}", ignored.join(", "))))
@@ -50,7 +50,7 @@ pub fn apply(
 fn configure(
     file: &Entries,
     load: &mut Load,
-    is_given: &dyn Fn(&str) -> bool,
+    is_explicit: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>, String> {
     let class = file.require::<String>("driverClass", "text")?;
     if !class.ends_with("KafkaBenchmarkDriver") && !class.ends_with("RedpandaBenchmarkDriver") {
@@ -71,7 +71,7 @@ fn configure(
         .map(|(name, _)| name.clone())
         .collect();
     set_connection(&mut producer, load)?;
-    set_producer(&mut producer, load, is_given)?;
+    set_producer(&mut producer, load, is_explicit)?;
     set_consumer(&mut consumer, load)?;
     for name in shared {
         if consumer.0.remove(&name).is_none() {
@@ -100,7 +100,7 @@ fn set_topics(file: &Entries, load: &mut Load) -> Result<(), String> {
         if load
             .topic_settings()
             .iter()
-            .all(|(given, _)| *given != name)
+            .all(|(existing, _)| *existing != name)
         {
             load.topic_config.push(Setting { name, value });
         }
@@ -144,14 +144,14 @@ fn set_connection(client: &mut Properties, load: &mut Load) -> Result<(), String
 fn set_producer(
     producer: &mut Properties,
     load: &mut Load,
-    is_given: &dyn Fn(&str) -> bool,
+    is_explicit: &dyn Fn(&str) -> bool,
 ) -> Result<(), String> {
-    if let Some(acks) = producer.choice("acks")?.filter(|_| !is_given("acks")) {
+    if let Some(acks) = producer.choice("acks")?.filter(|_| !is_explicit("acks")) {
         load.acks = acks;
     }
     if let Some(codec) = producer
         .choice("compression.type")?
-        .filter(|_| !is_given("compression"))
+        .filter(|_| !is_explicit("compression"))
     {
         load.compression = codec;
     }
@@ -193,7 +193,7 @@ struct Properties(BTreeMap<String, String>);
 impl Properties {
     /// Reads blocks, of which the later override the earlier.
     fn read(file: &Entries, blocks: &[&str]) -> Result<Self, String> {
-        let mut all = BTreeMap::new();
+        let mut properties = BTreeMap::new();
         for block in blocks {
             let text: String = file.get(block, "text")?.unwrap_or_default();
             for (name, value) in properties::parse(&text) {
@@ -202,10 +202,10 @@ impl Properties {
                 if is_joined && !text.contains('\n') && name != "sasl.jaas.config" {
                     return Err(format!("write `{block}: |` with one property on each line"));
                 }
-                all.insert(name, value.trim().to_owned());
+                properties.insert(name, value.trim().to_owned());
             }
         }
-        Ok(Self(all))
+        Ok(Self(properties))
     }
 
     fn number<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, String> {
@@ -223,7 +223,7 @@ impl Properties {
     fn choice<T: ValueEnum>(&mut self, name: &str) -> Result<Option<T>, String> {
         let names: Vec<_> = T::value_variants()
             .iter()
-            .map(crate::options::named)
+            .map(crate::options::value_name)
             .collect();
         self.take(name, &format!("one of {}", names.join(", ")), |text| {
             T::from_str(text, true).ok()
@@ -273,7 +273,7 @@ commonConfig: |
     }
 
     #[test]
-    fn properties_become_options_unless_those_are_given() {
+    fn properties_do_not_override_explicit_options() {
         let mut load = load(&["e2e", "--topic-config", "min.insync.replicas=1"]);
         let windows = format!("\u{feff}{FILE}").replace('\n', " \r\n");
         assert_eq!(read(&windows, &mut load), Ok(None));
@@ -289,9 +289,11 @@ commonConfig: |
     #[test]
     fn security_is_applied_and_other_keys_are_reported_without_values() {
         let mut load = load(&["e2e"]);
-        let more =
+        let extra_properties =
             "  security.protocol=sasl_ssl\n  sasl.mechanism=PLAIN\n  ssl.key.password=hidden";
-        let note = read(&format!("{FILE}{more}"), &mut load).unwrap().unwrap();
+        let note = read(&format!("{FILE}{extra_properties}"), &mut load)
+            .unwrap()
+            .unwrap();
         assert!(note.ends_with("honoured: ssl.key.password"), "{note}");
         assert_eq!(
             (load.access.tls, load.access.sasl_mechanism),

@@ -7,7 +7,7 @@ use millrace_model::Offset;
 use tokio::sync::watch;
 
 use crate::BenchError;
-use crate::context::{Run, clean_up, close, joined};
+use crate::context::{Run, clean_up, close, join_clients};
 use crate::measure::ClientResults;
 use crate::options::{Load, StartFrom};
 use crate::produce::{self, Stamping};
@@ -33,12 +33,12 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let topics = target.topics(load).await?;
     // The topics are empty, so the beginning is also the tail.
     let readers = read::open_all(target, &topics, load, StartFrom::Beginning).await?;
-    let producers = produce::open(target, &topics, load, Stamping::Each).await?;
+    let producers = produce::open(target, &topics, load, Stamping::PerBatch).await?;
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::at_stamps(load), &run.context, &finish);
-    let mut results = joined(produce::start(producers, &run.context)).await;
+    let mut results = join_clients(produce::start(producers, &run.context)).await;
     let final_offsets = match stop_offsets(target, &topics, &results).await {
         Ok(ends) => Finish::At(Arc::new(ends)),
         Err(error) => {
@@ -49,9 +49,9 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let unread = matches!(final_offsets, Finish::Now);
     // Failed consumers have already exited; their tallies hold the error.
     let _ = sender.send(final_offsets);
-    results.merge(&joined(consumers).await);
+    results.merge(&join_clients(consumers).await);
     if unread {
-        results.lost.undelivered = not_read(&results, load);
+        results.lost.undelivered = unconsumed_records(&results, load);
     }
     let mut measured = run.end(results, |results| &results.acked).await;
     clean_up(target, &topics, &mut measured).await;
@@ -68,26 +68,29 @@ async fn stop_offsets(
     if results.lost.broken_at.is_some() {
         return Err(None);
     }
-    let found = tokio::time::timeout(END_TIMEOUT, ends(target, topics)).await;
-    let silent = BenchError::Unanswered("the end offsets were not listed");
-    found.unwrap_or(Err(silent)).map_err(Some)
+    let result = tokio::time::timeout(END_TIMEOUT, end_offsets(target, topics)).await;
+    let silent = BenchError::TimedOut("the end offsets were not listed");
+    result.unwrap_or(Err(silent)).map_err(Some)
 }
 
 /// Returns the end offset of each partition.
 ///
 /// # Errors
 /// The broker is unreachable or rejects the request.
-pub(crate) async fn ends(target: &Target, topics: &BenchTopics) -> Result<Vec<Offset>, BenchError> {
+pub(crate) async fn end_offsets(
+    target: &Target,
+    topics: &BenchTopics,
+) -> Result<Vec<Offset>, BenchError> {
     let mut ends = Vec::new();
-    for place in topics.places() {
-        ends.push(target.end(topics, place).await?);
+    for partition_index in topics.places() {
+        ends.push(target.end(topics, partition_index).await?);
     }
     Ok(ends)
 }
 
 /// Returns the number of acknowledged records that were not consumed, or 0 if partitions have more
 /// than one consumer.
-fn not_read(results: &ClientResults, load: &Load) -> u64 {
+fn unconsumed_records(results: &ClientResults, load: &Load) -> u64 {
     match load.consumers() <= load.places() {
         true => results
             .acked

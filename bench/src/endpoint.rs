@@ -23,7 +23,7 @@ pub(crate) enum Address {
 
 impl Address {
     /// Returns the load's brokers, or `None` for an embedded broker.
-    pub(crate) fn of(load: &Load) -> Option<Self> {
+    pub(crate) fn for_load(load: &Load) -> Option<Self> {
         let quic = load
             .running_broker()
             .map(|brokers| Self::Quic(brokers.to_string()));
@@ -45,7 +45,7 @@ impl Endpoint {
         scratch: &Path,
     ) -> Result<Self, BenchError> {
         match address {
-            Address::Kafka(brokers) => Ok(Self::Kafka(Cluster::reach(brokers, access).await?)),
+            Address::Kafka(brokers) => Ok(Self::Kafka(Cluster::discover(brokers, access).await?)),
             Address::Quic(brokers) => {
                 let first_use = || Trust::FirstUse(scratch.join("known_brokers"));
                 Self::quic(

@@ -25,7 +25,7 @@ pub(crate) async fn fill(
             target,
             topics,
             load,
-            place: partition_index,
+            partition_index,
         };
         filler.fill(&pool, &bar).await?;
     }
@@ -40,7 +40,7 @@ struct Filler<'a> {
     target: &'a Target,
     topics: &'a BenchTopics,
     load: &'a Load,
-    place: PartitionIndex,
+    partition_index: PartitionIndex,
 }
 
 impl Filler<'_> {
@@ -49,11 +49,11 @@ impl Filler<'_> {
             target,
             topics,
             load,
-            place: partition_index,
+            partition_index,
         } = *self;
         let seed = partition_index.0 as u64;
         let shapes = Shapes::new(load, seed);
-        let mut factory = target.batch_maker(topics, partition_index, load, pool, seed);
+        let mut factory = target.batch_factory(topics, partition_index, load, pool, seed);
         let created: Result<Vec<_>, _> =
             shapes.cycle().iter().map(|of| factory.plain(of)).collect();
         let batches = created?;
@@ -61,28 +61,29 @@ impl Filler<'_> {
         let (mut sender, mut acks) = target
             .producer(topics, partition_index, role, load, AcksOption::All)
             .await?;
-        let (mut left, mut number, mut unanswered) = (Remaining::of(load, partition_index), 0, 0);
-        while !left.is_nothing() {
+        let (mut remaining, mut number, mut unanswered) =
+            (Remaining::for_partition(load, partition_index), 0, 0);
+        while !remaining.is_zero() {
             if unanswered == FILL_IN_FLIGHT {
-                stored(&mut acks).await?;
+                await_ack(&mut acks).await?;
                 unanswered -= 1;
             }
             let shape = shapes.of(number);
             sender.send(batches[shapes.index(number)].clone()).await?;
-            left.take(shape.sizes.len() as u64, shape.bytes);
+            remaining.take(shape.sizes.len() as u64, shape.bytes);
             bar.inc(shape.bytes);
             number += 1;
             unanswered += 1;
         }
         sender.finish().await;
-        while stored(&mut acks).await? {}
+        while await_ack(&mut acks).await? {}
         Ok(())
     }
 }
 
 /// Returns whether another acknowledgement arrived. A rejected batch is an error, because consumers
 /// would later wait for it.
-async fn stored(acks: &mut transport::Acknowledgements) -> Result<bool, BenchError> {
+async fn await_ack(acks: &mut transport::Acknowledgements) -> Result<bool, BenchError> {
     match acks.next().await? {
         None => Ok(false),
         Some(millrace_model::ErrorCode::None) => Ok(true),
@@ -97,26 +98,27 @@ enum Remaining {
 }
 
 impl Remaining {
-    fn of(load: &Load, partition_index: PartitionIndex) -> Self {
+    fn for_partition(load: &Load, partition_index: PartitionIndex) -> Self {
         let partitions = load.places() as u64;
         match load.count {
             Some(count) => {
-                let (each, rest) = (count.get() / partitions, count.get() % partitions);
-                Self::Records(each + u64::from((partition_index.0 as u64) < rest))
+                let (per_partition, remainder) =
+                    (count.get() / partitions, count.get() % partitions);
+                Self::Records(per_partition + u64::from((partition_index.0 as u64) < remainder))
             }
             None => Self::Bytes(load.fill().div_ceil(partitions)),
         }
     }
 
-    fn is_nothing(&self) -> bool {
+    fn is_zero(&self) -> bool {
         matches!(self, Self::Bytes(0) | Self::Records(0))
     }
 
     fn take(&mut self, records: u64, bytes: u64) {
-        let (left, taken) = match self {
-            Self::Bytes(left) => (left, bytes),
-            Self::Records(left) => (left, records),
+        let (remaining, amount) = match self {
+            Self::Bytes(remaining) => (remaining, bytes),
+            Self::Records(remaining) => (remaining, records),
         };
-        *left = left.saturating_sub(taken);
+        *remaining = remaining.saturating_sub(amount);
     }
 }

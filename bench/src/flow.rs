@@ -97,7 +97,7 @@ impl Flow {
         if samples > 0 {
             self.results
                 .send_delay
-                .record_n(now.saturating_sub(batch.ready), samples as u64);
+                .record_n(now.saturating_sub(batch.ready_at), samples as u64);
         }
     }
 
@@ -113,7 +113,7 @@ impl Flow {
     }
 
     /// Completes the oldest batch in flight on a lane without an acknowledgement (`acks=0`).
-    pub fn left(&mut self, lane: usize, now: Duration) -> Option<u64> {
+    pub fn complete_without_ack(&mut self, lane: usize, now: Duration) -> Option<u64> {
         let batch = self.take(lane)?;
         Some(self.count(&batch, now, |_| None))
     }
@@ -123,7 +123,7 @@ impl Flow {
         self.results.error(reason);
         let at = now.as_secs_f64() - self.window.from.as_secs_f64();
         self.results.lost.broken_at.get_or_insert(at);
-        self.lose(|_, _| {});
+        self.record_lost(|_, _| {});
     }
 
     /// Handles an interruption by the user: pending batches are discarded and do not count as lost.
@@ -135,11 +135,11 @@ impl Flow {
 
     /// Stops waiting: all pending batches count as lost, and the time waited so far is recorded as
     /// their latency.
-    pub fn give_up(&mut self, now: Duration) {
+    pub fn abandon(&mut self, now: Duration) {
         let from = self.window.from;
-        self.lose(|results, due| {
+        self.record_lost(|results, due| {
             let waited = now.saturating_sub(due);
-            results.acked.overdue(due - from, waited, 1);
+            results.acked.record_overdue(due - from, waited, 1);
         });
     }
 
@@ -161,7 +161,7 @@ impl Flow {
         now: Duration,
         latency: impl Fn(Duration) -> Option<Duration>,
     ) -> u64 {
-        let (from, mut counted) = (self.window.from, 0);
+        let (from, mut measured_records) = (self.window.from, 0);
         let track = &mut self.results.acked;
         if self.window.counts(now) {
             track.arrived += u64::from(batch.records);
@@ -170,13 +170,13 @@ impl Flow {
             if self.window.counts(due) {
                 track.count(due - from, records, bytes, latency(due));
                 track.until = track.until.max(now.saturating_sub(from));
-                counted += records;
+                measured_records += records;
             }
         }
-        counted
+        measured_records
     }
 
-    fn lose(&mut self, each: impl Fn(&mut ClientResults, Duration)) {
+    fn record_lost(&mut self, record_loss: impl Fn(&mut ClientResults, Duration)) {
         let sent: Vec<ScheduledBatch> = self.lanes.iter_mut().flat_map(std::mem::take).collect();
         self.in_flight = 0;
         let waiting = std::mem::take(&mut self.backlog);
@@ -185,7 +185,7 @@ impl Flow {
         for (sent, batch) in sent.chain(unsent) {
             for (due, records, _) in group_by_schedule(&batch) {
                 if self.window.counts(due) {
-                    each(&mut self.results, due);
+                    record_loss(&mut self.results, due);
                     match sent {
                         true => self.results.lost.unanswered += records,
                         false => self.results.lost.unsent += records,
@@ -204,11 +204,11 @@ fn group_by_schedule(batch: &ScheduledBatch) -> impl Iterator<Item = (Duration, 
         true => 1,
         false => batch.records,
     };
-    let (due, apart, bytes) = (batch.due, batch.interval, batch.bytes);
-    let upto = move |group: u32| u64::from(group) * bytes / u64::from(groups);
+    let (due, interval, bytes) = (batch.due, batch.interval, batch.bytes);
+    let bytes_before = move |group: u32| u64::from(group) * bytes / u64::from(groups);
     (0..groups).map(move |group| {
-        let bytes = upto(group + 1) - upto(group);
-        (due + apart * group, records / u64::from(groups), bytes)
+        let bytes = bytes_before(group + 1) - bytes_before(group);
+        (due + interval * group, records / u64::from(groups), bytes)
     })
 }
 
@@ -230,7 +230,7 @@ mod tests {
             number,
             due: due * MILLI,
             interval: Duration::ZERO,
-            ready: due * MILLI,
+            ready_at: due * MILLI,
             records: 10,
             bytes: 1000,
         }
@@ -240,7 +240,8 @@ mod tests {
     fn in_flight_batches_are_bounded_and_lanes_alternate() {
         let mut flow = Flow::new(window(), 2, 2);
         (0..3).for_each(|number| flow.offer(scheduled_batch(number, 150)));
-        let lane = |next: Option<(usize, ScheduledBatch)>| next.map(|(lane, of)| (lane, of.number));
+        let lane =
+            |next: Option<(usize, ScheduledBatch)>| next.map(|(lane, batch)| (lane, batch.number));
         assert_eq!(lane(flow.send_next()), Some((0, 0)));
         assert_eq!(lane(flow.send_next()), Some((1, 1)));
         assert_eq!(lane(flow.send_next()), None, "there is no place");
@@ -275,7 +276,7 @@ mod tests {
         let mut flow = Flow::new(window(), 1, 1);
         let lingering = ScheduledBatch {
             interval: MILLI,
-            ready: 204 * MILLI,
+            ready_at: 204 * MILLI,
             ..scheduled_batch(0, 195)
         };
         flow.offer(lingering);
@@ -308,7 +309,7 @@ mod tests {
         let mut flow = Flow::new(window(), 1, 1);
         (0..2).for_each(|number| flow.offer(scheduled_batch(number, 150)));
         flow.send_next().unwrap();
-        flow.give_up(5000 * MILLI);
+        flow.abandon(5000 * MILLI);
         let results = flow.into_results();
         assert_eq!((results.lost.unanswered, results.lost.unsent), (10, 10));
         assert_eq!(results.acked.records, 0);
@@ -332,7 +333,7 @@ mod tests {
         let mut flow = Flow::new(window(), 1, 1);
         flow.record_send_delay(&scheduled_batch(0, 50), 160 * MILLI);
         let lingering = ScheduledBatch {
-            ready: 155 * MILLI,
+            ready_at: 155 * MILLI,
             ..scheduled_batch(1, 150)
         };
         flow.record_send_delay(&lingering, 162 * MILLI);

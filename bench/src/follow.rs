@@ -38,7 +38,7 @@ struct Route {
     /// Locked while sending and during leader discovery.
     stream: tokio::sync::Mutex<Stream>,
     /// Frames sent but not yet acknowledged, oldest first.
-    unanswered: Mutex<VecDeque<Bytes>>,
+    unacknowledged: Mutex<VecDeque<Bytes>>,
 }
 
 struct Stream {
@@ -65,7 +65,7 @@ pub(crate) async fn produce(
             frames,
             is_finished,
         }),
-        unanswered: Mutex::default(),
+        unacknowledged: Mutex::default(),
     });
     let sender = FollowingSender(Arc::clone(&route));
     let acks = responses;
@@ -101,12 +101,12 @@ impl Route {
     /// Returns whether no further acknowledgement is expected.
     async fn is_complete(&self) -> bool {
         self.acks == Acks::None
-            || (self.stream.lock().await.is_finished && self.unanswered().is_empty())
+            || (self.stream.lock().await.is_finished && self.unacknowledged().is_empty())
     }
 
-    fn unanswered(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
+    fn unacknowledged(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
         // No lock holder panics in the middle of an update, so poisoning can be ignored.
-        let unanswered = self.unanswered.lock();
+        let unanswered = self.unacknowledged.lock();
         unanswered.unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -116,8 +116,8 @@ impl Route {
         loop {
             let (frames, acks, _) = self.client.produce_stream(self.log, self.acks).await?;
             stream.frames = frames;
-            let again: Vec<Bytes> = self.unanswered().iter().cloned().collect();
-            match send_all(&mut stream.frames, again).await {
+            let to_resend: Vec<Bytes> = self.unacknowledged().iter().cloned().collect();
+            match send_all(&mut stream.frames, to_resend).await {
                 Err(error) if has_moved(error.code()) => {}
                 sent => {
                     sent?;
@@ -145,7 +145,7 @@ impl FollowingSender {
         let mut stream = route.stream.lock().await;
         let is_answered = route.acks != Acks::None;
         if is_answered {
-            route.unanswered().push_back(frame.clone());
+            route.unacknowledged().push_back(frame.clone());
         }
         match stream.frames.send(frame).await {
             // The receiving half gets the same error and resends the frame to the new leader.
@@ -184,7 +184,7 @@ impl FollowingAcks {
                 Err(error) => return Err(error),
             };
             if !has_moved(code) {
-                self.route.unanswered().pop_front();
+                self.route.unacknowledged().pop_front();
                 return Ok(Some(code));
             }
             self.acks = self.route.follow().await?;

@@ -44,7 +44,7 @@ pub async fn unless_interrupted<T>(
         signal(SignalKind::interrupt())?,
         signal(SignalKind::terminate())?,
     ];
-    let given_up = async {
+    let aborted = async {
         loop {
             let [interrupt, terminate] = &mut signals;
             tokio::select! {
@@ -63,6 +63,6 @@ pub async fn unless_interrupted<T>(
     };
     tokio::select! {
         done = work => done,
-        () = given_up => Err(BenchError::Interrupted),
+        () = aborted => Err(BenchError::Interrupted),
     }
 }

@@ -92,7 +92,7 @@ pub enum BenchError {
     Interrupted,
     /// The broker did not respond in time.
     #[error("the broker did not respond: {0}")]
-    Unanswered(&'static str),
+    TimedOut(&'static str),
     /// The broker rejected a batch while the topic was being filled.
     #[error("the broker rejected a batch while the topic was being filled: {0}")]
     Fill(millrace_model::ErrorCode),

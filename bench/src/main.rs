@@ -32,7 +32,7 @@ use millrace_engine::device_memory::DeviceMemory;
 static ALLOCATOR: DeviceMemory = DeviceMemory;
 
 /// Exit code for conflicting options, the same as for options that fail to parse.
-const USAGE: u8 = 2;
+const USAGE_EXIT_CODE: u8 = 2;
 
 fn main() -> ExitCode {
     let matches = Options::command().get_matches();
@@ -45,9 +45,9 @@ fn main() -> ExitCode {
         Mode::E2e(load) => run(Kind::E2e, &load),
         Mode::Mixed(load) => run(Kind::Mixed, &load),
         Mode::Run(options) => run_file(&options, matches),
-        Mode::Worker(options) => work(&options),
-        Mode::Transactions(options) => in_transactions(&options),
-        Mode::Queue(options) => as_queue(&options),
+        Mode::Worker(options) => run_worker(&options),
+        Mode::Transactions(options) => run_transactions(&options),
+        Mode::Queue(options) => run_queue(&options),
         Mode::Limits(options) => limits(&options),
         Mode::Compare(options) => compare(&options),
         Mode::Sink(sink) => serve(sink),
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
         Err(error) => {
             eprintln!("millrace-bench: {error}");
             match error {
-                BenchError::Options(_) => ExitCode::from(USAGE),
+                BenchError::Options(_) => ExitCode::from(USAGE_EXIT_CODE),
                 _ => ExitCode::FAILURE,
             }
         }
@@ -113,7 +113,7 @@ fn repeat(kind: Kind, load: &Load, notes: &[String]) -> Result<ExitCode, BenchEr
                 notes: notes.to_vec(),
                 ..within_limits(kind, load).await?
             };
-            if show(load, &report)? != ExitCode::SUCCESS {
+            if output_report(load, &report)? != ExitCode::SUCCESS {
                 code = ExitCode::FAILURE;
             }
             if interrupt::is_signalled() {
@@ -125,17 +125,17 @@ fn repeat(kind: Kind, load: &Load, notes: &[String]) -> Result<ExitCode, BenchEr
 }
 
 fn run_file(options: &RunOptions, matches: &ArgMatches) -> Result<ExitCode, BenchError> {
-    let is_given = |option: &str| matches.value_source(option) == Some(ValueSource::CommandLine);
+    let is_explicit = |option: &str| matches.value_source(option) == Some(ValueSource::CommandLine);
     let mut load = options.load.clone();
     let driver_note = match &options.driver {
-        Some(path) => driver::apply(path, &mut load, &is_given).map_err(BenchError::Options)?,
+        Some(path) => driver::apply(path, &mut load, &is_explicit).map_err(BenchError::Options)?,
         None => None,
     };
     let Workload {
         kind,
         load,
         mut notes,
-    } = Workload::read(&options.file, &load, &is_given).map_err(BenchError::Options)?;
+    } = Workload::read(&options.file, &load, &is_explicit).map_err(BenchError::Options)?;
     notes.extend(driver_note);
     for note in &notes {
         eprintln!("millrace-bench: {note}");
@@ -155,7 +155,7 @@ fn run_file(options: &RunOptions, matches: &ArgMatches) -> Result<ExitCode, Benc
     Ok(ExitCode::SUCCESS)
 }
 
-fn work(options: &WorkerOptions) -> Result<ExitCode, BenchError> {
+fn run_worker(options: &WorkerOptions) -> Result<ExitCode, BenchError> {
     let worker = Worker::new(options)?;
     runtime(None)?.block_on(async {
         let listener = tokio::net::TcpListener::bind(options.listen).await?;
@@ -194,7 +194,7 @@ async fn measure(kind: Kind, load: &Load) -> Result<Report, BenchError> {
 
 /// Prints the report, then writes the requested files, so that a write error cannot lose the
 /// report. The exit code is a failure if the run had errors or missed its rate.
-fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
+fn output_report(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
     let mut out = std::io::stdout().lock();
     if load.json {
         serde_json::to_writer_pretty(&mut out, report).map_err(std::io::Error::from)?;
@@ -205,14 +205,14 @@ fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
     out.flush()?;
     let mut written = true;
     if let (Some(path), Some(latency)) = (&load.hgrm, report.latency()) {
-        written &= wrote(path, |file| hgrm::write(file, latency));
+        written &= write_file(path, |file| hgrm::write(file, latency));
     }
     if let (Some(path), Some(intervals)) = (&load.hlog, &report.intervals) {
-        written &= wrote(path, |file| intervals.write(file));
+        written &= write_file(path, |file| intervals.write(file));
     }
     if let Some(path) = &load.html {
         let page = html::page(std::slice::from_ref(report));
-        written &= wrote(path, |file| file.write_all(page.as_bytes()));
+        written &= write_file(path, |file| file.write_all(page.as_bytes()));
     }
     Ok(match written && report.is_successful() {
         true => ExitCode::SUCCESS,
@@ -221,7 +221,10 @@ fn show(load: &Load, report: &Report) -> Result<ExitCode, BenchError> {
 }
 
 /// Writes a file and returns whether that succeeded. Prints the error otherwise.
-fn wrote(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> bool {
+fn write_file(
+    path: &Path,
+    write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>,
+) -> bool {
     let written = File::create(path).and_then(|file| {
         let mut file = BufWriter::new(file);
         write(&mut file)?;
@@ -243,12 +246,12 @@ fn compare(options: &Compare) -> Result<ExitCode, BenchError> {
     let written = options
         .html
         .as_ref()
-        .is_none_or(|path| wrote(path, |file| file.write_all(experiment.page().as_bytes())));
-    let passed = experiment
+        .is_none_or(|path| write_file(path, |file| file.write_all(experiment.page().as_bytes())));
+    let has_passed = experiment
         .comparisons
         .iter()
         .all(|comparison| comparison.failures.is_empty());
-    Ok(match written && passed {
+    Ok(match written && has_passed {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
@@ -256,8 +259,8 @@ fn compare(options: &Compare) -> Result<ExitCode, BenchError> {
 
 fn limits(options: &LimitsOptions) -> Result<ExitCode, BenchError> {
     let directory = options.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let measuring = Limits::measure(&directory, options.duration);
-    let limits = runtime(None)?.block_on(unless_interrupted(measuring))?;
+    let measurement = Limits::measure(&directory, options.duration);
+    let limits = runtime(None)?.block_on(unless_interrupted(measurement))?;
     let mut out = std::io::stdout().lock();
     if options.json {
         serde_json::to_writer_pretty(&mut out, &limits).map_err(std::io::Error::from)?;
@@ -268,7 +271,7 @@ fn limits(options: &LimitsOptions) -> Result<ExitCode, BenchError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn in_transactions(options: &TransactionsOptions) -> Result<ExitCode, BenchError> {
+fn run_transactions(options: &TransactionsOptions) -> Result<ExitCode, BenchError> {
     options.check().map_err(BenchError::Options)?;
     let running = unless_interrupted(transactions::run(options));
     let report = runtime(options.load.client_threads)?.block_on(running)?;
@@ -276,7 +279,7 @@ fn in_transactions(options: &TransactionsOptions) -> Result<ExitCode, BenchError
     Ok(ExitCode::SUCCESS)
 }
 
-fn as_queue(options: &QueueLoad) -> Result<ExitCode, BenchError> {
+fn run_queue(options: &QueueLoad) -> Result<ExitCode, BenchError> {
     options.check().map_err(BenchError::Options)?;
     let running = unless_interrupted(queue::run(options));
     let report = runtime(options.load.client_threads)?.block_on(running)?;
@@ -299,7 +302,7 @@ fn serve(options: Sink) -> Result<ExitCode, BenchError> {
         let listener = tokio::net::TcpListener::bind(options.listen).await?;
         writeln!(std::io::stdout(), "ready kafka={}", listener.local_addr()?)?;
         let delays = Delays {
-            each: options.delay,
+            per_batch: options.delay,
             stall: options.stall,
         };
         sink::serve(listener, delays).await?;

@@ -23,7 +23,7 @@ const SERIES_DIGITS: u8 = 2;
 const MAX_BUCKETS: usize = 600;
 
 /// Initial bucket width, used until the run needs more than [`MAX_BUCKETS`].
-const FIRST_WIDTH: Duration = Duration::from_secs(1);
+const INITIAL_WIDTH: Duration = Duration::from_secs(1);
 
 /// A quantile in percentile notation, such as `p99.9`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,7 +32,7 @@ pub struct Quantile(f64);
 impl Quantile {
     /// Returns the quantile as a fraction between 0 and 1.
     #[must_use]
-    pub fn share(self) -> f64 {
+    pub fn fraction(self) -> f64 {
         self.0 / 100.0
     }
 }
@@ -41,10 +41,12 @@ impl FromStr for Quantile {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let percent = text.strip_prefix('p').and_then(|of| of.parse().ok());
+        let percent = text
+            .strip_prefix('p')
+            .and_then(|digits| digits.parse().ok());
         let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
-        let wrong = || format!("{text:?} is not a percentile: p50, p99, p99.9");
-        percent.map(Self).ok_or_else(wrong)
+        let invalid = || format!("{text:?} is not a percentile: p50, p99, p99.9");
+        percent.map(Self).ok_or_else(invalid)
     }
 }
 
@@ -186,7 +188,7 @@ pub struct Series {
 impl Default for Series {
     fn default() -> Self {
         Self {
-            width: FIRST_WIDTH,
+            width: INITIAL_WIDTH,
             buckets: Vec::new(),
         }
     }
@@ -243,8 +245,8 @@ impl Series {
             self.buckets
                 .resize_with(other.buckets.len(), Bucket::default);
         }
-        for (bucket, more) in self.buckets.iter_mut().zip(&other.buckets) {
-            bucket.merge(more);
+        for (bucket, other_bucket) in self.buckets.iter_mut().zip(&other.buckets) {
+            bucket.merge(other_bucket);
         }
     }
 }
@@ -292,12 +294,12 @@ impl Track {
     ) {
         self.count(time, records, bytes, None);
         if let Some(latency) = latency {
-            self.overdue(time, latency, records);
+            self.record_overdue(time, latency, records);
         }
     }
 
     /// Records the time waited for records that never arrived, as a lower bound of their latency.
-    pub fn overdue(&mut self, time: Duration, waited: Duration, samples: u64) {
+    pub fn record_overdue(&mut self, time: Duration, waited: Duration, samples: u64) {
         self.series.at(time).record(waited, samples);
         self.latencies.record_n(waited, samples);
     }
@@ -345,8 +347,8 @@ impl Lost {
         self.missing += other.missing;
         self.unsent += other.unsent;
         self.undelivered += other.undelivered;
-        let both = self.broken_at.into_iter().chain(other.broken_at);
-        self.broken_at = both.reduce(f64::min);
+        let failure_times = self.broken_at.into_iter().chain(other.broken_at);
+        self.broken_at = failure_times.reduce(f64::min);
     }
 }
 
@@ -440,9 +442,9 @@ mod tests {
             (0.9999, 9_999_000),
             (1.0, 10_000_000),
         ] {
-            let found = latencies.quantile(quantile).as_nanos() as f64;
-            let off = (found / f64::from(nanos) - 1.0).abs();
-            assert!(off < 0.001, "{quantile}: {found} is not {nanos}");
+            let actual = latencies.quantile(quantile).as_nanos() as f64;
+            let off = (actual / f64::from(nanos) - 1.0).abs();
+            assert!(off < 0.001, "{quantile}: {actual} is not {nanos}");
         }
     }
 

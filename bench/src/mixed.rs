@@ -7,7 +7,7 @@
 use tokio::sync::watch;
 
 use crate::BenchError;
-use crate::context::{Run, clean_up, close, joined};
+use crate::context::{Run, clean_up, close, join_clients};
 use crate::fill::fill;
 use crate::measure::{ClientResults, Track};
 use crate::options::{Kind, Load, StartFrom};
@@ -28,18 +28,18 @@ pub async fn run(load: &Load) -> Result<Measured, BenchError> {
 }
 
 pub(crate) async fn run_on(target: &mut Target, load: &Load) -> Result<Measured, BenchError> {
-    both(target, load, load.start(Kind::Mixed), |results| {
+    run_clients(target, load, load.start(Kind::Mixed), |results| {
         &results.acked
     })
     .await
 }
 
-/// Runs producers and consumers. `counted` selects the track for the headline result.
-pub(crate) async fn both(
+/// Runs producers and consumers. `select_track` selects the track for the headline result.
+pub(crate) async fn run_clients(
     target: &mut Target,
     load: &Load,
     from: StartFrom,
-    counted: fn(&ClientResults) -> &Track,
+    select_track: fn(&ClientResults) -> &Track,
 ) -> Result<Measured, BenchError> {
     let topics = target.topics(load).await?;
     if from == StartFrom::Beginning {
@@ -51,11 +51,11 @@ pub(crate) async fn both(
     let run = Run::start(load, Window::new(load), produce::goal(load), meter, probe);
     let (sender, finish) = watch::channel(Finish::Open);
     let consumers = read::start(readers, Inspection::Count, &run.context, &finish);
-    let mut results = joined(produce::start(producers, &run.context)).await;
+    let mut results = join_clients(produce::start(producers, &run.context)).await;
     // Failed consumers have already exited; their tallies hold the error.
     let _ = sender.send(Finish::Now);
-    results.merge(&joined(consumers).await);
-    let mut measured = run.end(results, counted).await;
+    results.merge(&join_clients(consumers).await);
+    let mut measured = run.end(results, select_track).await;
     clean_up(target, &topics, &mut measured).await;
     Ok(measured)
 }

@@ -16,7 +16,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
 pub use application::{Access, Application, Keys, Mechanism, WorkerOptions};
-pub(crate) use check::MAX_PLACES;
+pub(crate) use check::MAX_TOTAL_PARTITIONS;
 pub use values::{Bound, Brokers, Connections, Payload, Percent, Rate, Setting, SizeRange, Stall};
 use values::{broker, bytes, duration};
 
@@ -550,20 +550,20 @@ impl Load {
     /// Returns the maximum records per batch. The byte limit may allow fewer.
     #[must_use]
     pub fn batch_records(&self) -> u32 {
-        let unsaid = match self.batch_bytes {
+        let default = match self.batch_bytes {
             Some(_) => u32::MAX,
             None => 1,
         };
-        self.batch.map_or(unsaid, NonZeroU32::get)
+        self.batch.map_or(default, NonZeroU32::get)
     }
 
     /// Returns the number of bytes to prefill the topics with.
     #[must_use]
     pub fn fill(&self) -> u64 {
-        let counted = self
+        let total_bytes = self
             .count
             .map(|count| count.get() * self.record_size.mean());
-        self.fill.or(counted).unwrap_or(FILL)
+        self.fill.or(total_bytes).unwrap_or(FILL)
     }
 
     /// Returns the fetch size of a Kafka consumer, in bytes.
@@ -594,9 +594,9 @@ impl Load {
             ("consumers", self.consumers().to_string()),
             ("record size", self.record_size.to_string()),
             ("batches in flight", self.in_flight().to_string()),
-            ("acks", named(&self.acks)),
+            ("acks", value_name(&self.acks)),
             ("write caching", self.write_caching.to_string()),
-            ("compression", named(&self.compression)),
+            ("compression", value_name(&self.compression)),
             ("payload", self.payload.to_string()),
             ("warm-up", format!("{:?}", self.warm_up())),
         ];
@@ -617,43 +617,57 @@ impl Load {
             options.push(("caches", "empty: the broker was started anew".to_owned()));
         }
         let settings = self.topic_settings().into_iter();
-        let settings: Vec<_> = settings.map(|(name, of)| format!("{name}={of}")).collect();
+        let settings: Vec<_> = settings
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         if !settings.is_empty() {
             options.push(("topic settings", settings.join(", ")));
         }
-        let given = [
+        let optional = [
             (
                 "bytes in a batch",
-                self.batch_bytes.map(|of| of.to_string()),
+                self.batch_bytes.map(|value| value.to_string()),
             ),
             (
                 "client threads",
-                self.client_threads.map(|of| of.to_string()),
+                self.client_threads.map(|value| value.to_string()),
             ),
             (
                 "TLS",
                 (self.kafka.is_some() && self.access.uses_tls()).then(|| "true".to_owned()),
             ),
-            ("replicas", self.replicas.map(|of| of.to_string())),
-            ("linger", self.linger.map(|of| format!("{of:?}"))),
-            ("connections", self.connections.map(|of| of.to_string())),
-            ("from", self.from.map(|of| named(&of))),
-            ("bytes to fill with", self.fill.map(|of| of.to_string())),
-            ("bytes in a fetch", self.fetch.map(|of| of.to_string())),
-            ("rate, records/s", self.rate().map(|of| of.to_string())),
+            ("replicas", self.replicas.map(|value| value.to_string())),
+            ("linger", self.linger.map(|value| format!("{value:?}"))),
+            (
+                "connections",
+                self.connections.map(|value| value.to_string()),
+            ),
+            ("from", self.from.map(|value| value_name(&value))),
+            (
+                "bytes to fill with",
+                self.fill.map(|value| value.to_string()),
+            ),
+            (
+                "bytes in a fetch",
+                self.fetch.map(|value| value.to_string()),
+            ),
+            (
+                "rate, records/s",
+                self.rate().map(|value| value.to_string()),
+            ),
         ];
-        let given = given
+        let optional = optional
             .into_iter()
             .chain(self.application.describe())
-            .filter_map(|(name, of)| Some((name, of?)));
-        let options = options.into_iter().chain(given);
-        let owned = options.map(|(name, of)| (name.to_owned(), of));
+            .filter_map(|(name, value)| Some((name, value?)));
+        let options = options.into_iter().chain(optional);
+        let owned = options.map(|(name, value)| (name.to_owned(), value));
         owned.collect()
     }
 }
 
 /// Returns the value's command-line spelling.
-pub(crate) fn named(value: &impl ValueEnum) -> String {
+pub(crate) fn value_name(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())
 }

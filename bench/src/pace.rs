@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::options::Load;
-use crate::shape::{Shapes, apart};
+use crate::shape::{Shapes, record_interval};
 use crate::window::{Clock, Window};
 
 /// Typical wake-up delay of a sleeping thread. The thread sleeps this much less and yields for the
@@ -28,7 +28,7 @@ pub struct ScheduledBatch {
     /// The interval between its records, or zero if all are scheduled together.
     pub interval: Duration,
     /// The earliest time at which it can be sent.
-    pub ready: Duration,
+    pub ready_at: Duration,
     /// Number of records.
     pub records: u32,
     /// Total value bytes.
@@ -37,12 +37,12 @@ pub struct ScheduledBatch {
 
 /// The source of one producer's batches: on schedule in an open loop, on demand in a closed loop.
 #[derive(Clone, Debug)]
-pub struct Supply {
+pub struct BatchSupply {
     window: Window,
     shapes: Arc<Shapes>,
     schedule: Option<Schedule>,
     /// Records still to be measured, or `None` if the run ends by time.
-    left: Option<u64>,
+    remaining: Option<u64>,
     next_batch: u64,
     next_record: u64,
 }
@@ -83,7 +83,7 @@ impl Schedule {
     }
 }
 
-impl Supply {
+impl BatchSupply {
     /// Creates the supply for producer `index`.
     #[must_use]
     pub fn new(load: &Load, window: Window, shapes: Arc<Shapes>, index: usize) -> Self {
@@ -94,7 +94,7 @@ impl Supply {
             schedule: rate.map(|rate| Schedule::new(load, rate, &shapes, index)),
             window,
             shapes,
-            left: load.count.map(|count| share(count.get())),
+            remaining: load.count.map(|count| share(count.get())),
             next_batch: 0,
             next_record: 0,
         }
@@ -112,7 +112,7 @@ impl Supply {
         let shape = self.shapes.of(self.next_batch);
         let records = u32::try_from(shape.sizes.len()).expect("its limit is a u32");
         let at_once = |due| (due, Duration::ZERO, due);
-        let (due, apart, ready) = match &self.schedule {
+        let (due, interval, ready) = match &self.schedule {
             None => at_once(now),
             Some(schedule) => {
                 let due = schedule.due(self.next_record);
@@ -126,18 +126,18 @@ impl Supply {
                 }
             }
         };
-        if !self.window.open(due) || self.left == Some(0) {
+        if !self.window.open(due) || self.remaining == Some(0) {
             return None;
         }
-        if let Some(left) = self.left.as_mut().filter(|_| self.window.from <= due) {
-            *left = left.saturating_sub(u64::from(records));
+        if let Some(remaining) = self.remaining.as_mut().filter(|_| self.window.from <= due) {
+            *remaining = remaining.saturating_sub(u64::from(records));
         }
         let batch = ScheduledBatch {
             number: self.next_batch,
             due,
-            interval: apart,
+            interval,
             // The last batch must not linger beyond the window, which would lower the reported rate.
-            ready: self.window.to.map_or(ready, |end| ready.min(end)),
+            ready_at: self.window.to.map_or(ready, |end| ready.min(end)),
             records,
             bytes: shape.bytes,
         };
@@ -148,7 +148,7 @@ impl Supply {
 }
 
 /// Iterates over the batches of an open loop, regardless of the current time.
-impl Iterator for Supply {
+impl Iterator for BatchSupply {
     type Item = ScheduledBatch;
 
     fn next(&mut self) -> Option<ScheduledBatch> {
@@ -159,7 +159,7 @@ impl Iterator for Supply {
 
 impl Schedule {
     fn apart(&self) -> Duration {
-        apart(self.rate, self.producers)
+        record_interval(self.rate, self.producers)
     }
 }
 
@@ -168,33 +168,33 @@ fn nanos(nanos: u128) -> Duration {
 }
 
 /// Sends each scheduled batch to its producer's channel when it is ready, until all schedules end.
-pub(crate) fn run(clock: Clock, mut schedules: Vec<(Supply, flume::Sender<ScheduledBatch>)>) {
+pub(crate) fn run(clock: Clock, mut schedules: Vec<(BatchSupply, flume::Sender<ScheduledBatch>)>) {
     let mut upcoming = BinaryHeap::with_capacity(schedules.len());
     let mut batches = Vec::with_capacity(schedules.len());
     for (producer, (supply, _)) in schedules.iter_mut().enumerate() {
         let batch = supply.next();
-        upcoming.extend(batch.map(|batch| Reverse((batch.ready, producer))));
+        upcoming.extend(batch.map(|batch| Reverse((batch.ready_at, producer))));
         batches.push(batch);
     }
     while let Some(Reverse((ready, producer))) = upcoming.pop() {
         sleep_until(clock, ready);
         let (supply, parcels_of) = &mut schedules[producer];
-        let gone = batches[producer]
+        let is_closed = batches[producer]
             .take()
             .is_none_or(|batch| parcels_of.send(batch).is_err());
-        if gone {
+        if is_closed {
             continue; // The producer has stopped.
         }
         batches[producer] = supply.next();
-        let next = batches[producer].map(|batch| Reverse((batch.ready, producer)));
+        let next = batches[producer].map(|batch| Reverse((batch.ready_at, producer)));
         upcoming.extend(next);
     }
 }
 
 fn sleep_until(clock: Clock, time: Duration) {
-    let left = time.saturating_sub(clock.now());
-    if left > WAKE_UP_SLACK {
-        thread::sleep(left - WAKE_UP_SLACK);
+    let remaining = time.saturating_sub(clock.now());
+    if remaining > WAKE_UP_SLACK {
+        thread::sleep(remaining - WAKE_UP_SLACK);
     }
     while clock.now() < time {
         thread::yield_now();
@@ -208,20 +208,23 @@ mod tests {
 
     const MILLI: Duration = Duration::from_millis(1);
 
-    fn supply(line: &str, index: usize) -> Supply {
+    fn supply(line: &str, index: usize) -> BatchSupply {
         let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
         let shapes = Arc::new(Shapes::new(&load, 1));
-        Supply::new(&load, Window::new(&load), shapes, index)
+        BatchSupply::new(&load, Window::new(&load), shapes, index)
     }
 
-    fn all(mut supply: Supply) -> Vec<ScheduledBatch> {
+    fn collect_batches(mut supply: BatchSupply) -> Vec<ScheduledBatch> {
         std::iter::from_fn(|| supply.next_at(Duration::ZERO)).collect()
     }
 
     #[test]
     fn producers_share_the_rate_and_are_spread() {
         let line = "produce --rate 1000 --batch 10 --producers 2 --duration 1s --warm-up 1s";
-        let (first, second) = (all(supply(line, 0)), all(supply(line, 1)));
+        let (first, second) = (
+            collect_batches(supply(line, 0)),
+            collect_batches(supply(line, 1)),
+        );
         assert_eq!(first.len() + second.len(), 200, "2 s of 100 batches");
         assert_eq!(first[0].due, Duration::ZERO);
         assert_eq!(first[50].due, 1000 * MILLI);
@@ -229,14 +232,14 @@ mod tests {
         assert!(
             first
                 .iter()
-                .all(|of| of.interval.is_zero() && of.ready == of.due)
+                .all(|batch| batch.interval.is_zero() && batch.ready_at == batch.due)
         );
     }
 
     #[test]
     fn a_rate_that_divides_badly_does_not_drift() {
         let line = "produce --rate 300007 --producers 3 --duration 100s --warm-up 0s --batch 1000";
-        let batches = all(supply(line, 0));
+        let batches = collect_batches(supply(line, 0));
         let last = batches.last().expect("there are many");
         let records = u128::from(last.number) * 1000;
         assert_eq!(last.due.as_nanos(), records * 3 * NANOS / 300_007);
@@ -245,11 +248,11 @@ mod tests {
     #[test]
     fn lingering_records_are_scheduled_individually() {
         let line = "produce --rate 1000 --duration 100ms --warm-up 0s --linger 3ms --batch";
-        let cut = all(supply(&format!("{line} 10"), 0));
-        assert_eq!((cut[0].records, cut[0].ready), (4, 3 * MILLI));
-        assert_eq!((cut[1].due, cut[1].ready), (4 * MILLI, 7 * MILLI));
-        let full = all(supply(&format!("{line} 3"), 0));
-        assert_eq!((full[0].records, full[0].ready), (3, 2 * MILLI));
+        let cut = collect_batches(supply(&format!("{line} 10"), 0));
+        assert_eq!((cut[0].records, cut[0].ready_at), (4, 3 * MILLI));
+        assert_eq!((cut[1].due, cut[1].ready_at), (4 * MILLI, 7 * MILLI));
+        let full = collect_batches(supply(&format!("{line} 3"), 0));
+        assert_eq!((full[0].records, full[0].ready_at), (3, 2 * MILLI));
         assert_eq!(full[1].interval, MILLI);
     }
 
@@ -257,8 +260,8 @@ mod tests {
     fn the_last_batch_is_sent_when_the_window_ends() {
         let line = "produce --rate 100 --duration 1s --warm-up 0s --linger 700ms --batch";
         for (batch, first) in [(1000, 700), (60, 590)] {
-            let batches = all(supply(&format!("{line} {batch}"), 0));
-            let ready: Vec<Duration> = batches.iter().map(|scheduled| scheduled.ready).collect();
+            let batches = collect_batches(supply(&format!("{line} {batch}"), 0));
+            let ready: Vec<Duration> = batches.iter().map(|scheduled| scheduled.ready_at).collect();
             assert_eq!(ready, [first * MILLI, 1000 * MILLI]);
         }
     }
@@ -266,13 +269,16 @@ mod tests {
     #[test]
     fn a_count_is_shared_and_starts_after_the_warm_up() {
         let line = "produce --count 10 --producers 3 --warm-up 1s --batch 2";
-        let counted = |index| {
+        let count_records = |index| {
             let mut supply = supply(line, index);
             assert!(supply.next_at(Duration::ZERO).is_some(), "the warm-up");
             let after = std::iter::from_fn(|| supply.next_at(2000 * MILLI));
             after.map(|batch| batch.records).sum::<u32>()
         };
-        assert_eq!([counted(0), counted(1), counted(2)], [4, 4, 4]);
+        assert_eq!(
+            [count_records(0), count_records(1), count_records(2)],
+            [4, 4, 4]
+        );
     }
 
     #[test]

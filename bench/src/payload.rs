@@ -89,16 +89,16 @@ impl Pool {
             }
             Payload::Text => text(&mut random, len),
             Payload::File(path) => {
-                let wrong = |reason: String| {
+                let invalid = |reason: String| {
                     let path = path.display();
                     BenchError::Options(format!("--payload: {path}: {reason}"))
                 };
                 let mut bytes = Vec::new();
                 File::open(path)
                     .and_then(|file| file.take(MAX_FILE_LEN).read_to_end(&mut bytes))
-                    .map_err(|error| wrong(error.to_string()))?;
+                    .map_err(|error| invalid(error.to_string()))?;
                 if bytes.is_empty() {
-                    return Err(wrong("the file is empty".to_owned()));
+                    return Err(invalid("the file is empty".to_owned()));
                 }
                 // Repeat a short file until it covers the longest value.
                 let times = load.record_size.to.div_ceil(bytes.len());
@@ -147,18 +147,18 @@ impl BatchFactory {
     }
 
     /// Builds a batch whose values start with their scheduled time: `due` for the first, increasing
-    /// by `apart` per record.
+    /// by `interval` per record.
     pub(crate) fn stamped(
         &mut self,
         shape: &Shape,
         due: Duration,
-        apart: Duration,
+        interval: Duration,
     ) -> Result<Bytes, BenchError> {
         self.batch(shape, |index, value| {
-            let stamp = due + apart * index;
+            let stamp = due + interval * index;
             let nanos = u64::try_from(stamp.as_nanos()).unwrap_or(u64::MAX);
-            if let Some(room) = value.first_chunk_mut::<STAMP_LEN>() {
-                *room = nanos.to_le_bytes();
+            if let Some(stamp_bytes) = value.first_chunk_mut::<STAMP_LEN>() {
+                *stamp_bytes = nanos.to_le_bytes();
             }
         })
     }
@@ -172,9 +172,9 @@ impl BatchFactory {
         for (index, size) in (0..).zip(&shape.sizes) {
             self.cut(*size);
             stamp(index, &mut self.value);
-            let none = std::iter::empty::<Header<'_>>();
+            let no_headers = std::iter::empty::<Header<'_>>();
             self.builder
-                .append(None, Some(&self.value), none, created)?;
+                .append(None, Some(&self.value), no_headers, created)?;
         }
         match self.form {
             Form::Frame(log) => {
@@ -235,7 +235,7 @@ mod tests {
         values.collect()
     }
 
-    fn made(line: &str) -> (BatchFactory, Shapes) {
+    fn factory_and_shapes(line: &str) -> (BatchFactory, Shapes) {
         let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
         let factory = BatchFactory::new(Form::Bare, &load, Pool::new(&load).unwrap(), 1);
         (factory, Shapes::new(&load, 1))
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn the_records_of_a_batch_differ() {
-        let (mut factory, shapes) = made("produce --batch 64 --compression zstd");
+        let (mut factory, shapes) = factory_and_shapes("produce --batch 64 --compression zstd");
         let batch = factory.plain(shapes.of(0)).unwrap();
         assert!(batch.len() > 64 * 1024, "random bytes do not compress");
         let values = values(&batch);
@@ -252,10 +252,10 @@ mod tests {
 
     #[test]
     fn each_record_carries_its_scheduled_time() {
-        let (mut factory, shapes) = made("e2e --batch 3 --size 8..20");
+        let (mut factory, shapes) = factory_and_shapes("e2e --batch 3 --size 8..20");
         let milli = Duration::from_millis(1);
         let batch = factory.stamped(shapes.of(1), 7 * milli, milli).unwrap();
-        let stamps: Vec<_> = values(&batch).iter().map(|of| stamp_of(of)).collect();
+        let stamps: Vec<_> = values(&batch).iter().map(|value| stamp_of(value)).collect();
         assert_eq!(stamps, [Some(7 * milli), Some(8 * milli), Some(9 * milli)]);
         assert_eq!(stamp_of(b"short"), None);
     }
@@ -268,7 +268,7 @@ mod tests {
             "produce --batch 5 --size 3 --payload file:{}",
             file.path().display()
         );
-        let (mut factory, shapes) = made(&line);
+        let (mut factory, shapes) = factory_and_shapes(&line);
         let sent = values(&factory.plain(shapes.of(0)).unwrap()).concat();
         let sent = String::from_utf8(sent).unwrap();
         assert!("abcde".repeat(5).contains(&sent), "{sent}");
@@ -287,7 +287,8 @@ mod tests {
     #[test]
     fn a_batch_of_one_mebibyte_includes_its_headers() {
         for size in [10, 63, 64, 1024, 8192] {
-            let (mut factory, shapes) = made(&format!("produce --batch-bytes 1MiB --size {size}"));
+            let (mut factory, shapes) =
+                factory_and_shapes(&format!("produce --batch-bytes 1MiB --size {size}"));
             let len = factory.plain(shapes.of(0)).unwrap().len();
             assert!((900_000..=1 << 20).contains(&len), "{size}: {len}");
         }

@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::BenchError;
-use crate::context::{Run, RunContext, clean_up, close, joined};
+use crate::context::{Run, RunContext, clean_up, close, join_clients};
 use crate::flow::Flow;
 use crate::interrupt;
 use crate::measure::ClientResults;
 use crate::options::{AcksOption, Load};
-use crate::pace::{self, ScheduledBatch, Supply};
+use crate::pace::{self, BatchSupply, ScheduledBatch};
 use crate::payload::{BatchFactory, Pool};
 use crate::progress::{Goal, Live};
 use crate::report::Measured;
@@ -38,7 +38,7 @@ pub(crate) async fn run_on(target: &Target, load: &Load) -> Result<Measured, Ben
     let producers = open(target, &topics, load, Stamping::Once).await?;
     let (meter, probe) = (target.meter(load)?, target.probe());
     let run = Run::start(load, Window::new(load), goal(load), meter, probe);
-    let results = joined(start(producers, &run.context)).await;
+    let results = join_clients(start(producers, &run.context)).await;
     let mut measured = run.end(results, |results| &results.acked).await;
     clean_up(target, &topics, &mut measured).await;
     Ok(measured)
@@ -58,7 +58,7 @@ pub(crate) enum Stamping {
     /// One cycle of batches is built and reused for the whole run.
     Once,
     /// Every batch is built and stamped when it is sent.
-    Each,
+    PerBatch,
 }
 
 /// A producer that is connected and has its batches ready.
@@ -90,12 +90,12 @@ pub(crate) async fn open(
         let seed = index as u64;
         let shapes = Arc::new(Shapes::new(load, seed));
         let mut lanes = Vec::new();
-        for place in topics.partitions_of(index, load.producers.get()) {
+        for partition_index in topics.partitions_of(index, load.producers.get()) {
             let role = ClientRole::Producer(index);
             let (sender, acks) = target
-                .producer(topics, place, role, load, load.acks)
+                .producer(topics, partition_index, role, load, load.acks)
                 .await?;
-            let factory = target.batch_maker(topics, place, load, &pool, seed);
+            let factory = target.batch_factory(topics, partition_index, load, &pool, seed);
             lanes.push(Lane {
                 sender,
                 acks,
@@ -116,8 +116,8 @@ pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<C
     let (mut running, mut schedules) = (JoinSet::new(), Vec::new());
     for producer in producers {
         let shapes = Arc::clone(&producer.shapes);
-        let supply = Supply::new(&context.load, context.window, shapes, producer.index);
-        let coming = match supply.is_open_loop() {
+        let supply = BatchSupply::new(&context.load, context.window, shapes, producer.index);
+        let source = match supply.is_open_loop() {
             true => {
                 // Holds batches that are due but unsent. The rate and the run's length bound it.
                 let (due, batches) = flume::unbounded();
@@ -127,7 +127,7 @@ pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<C
             }
             false => BatchSource::OnDemand(supply),
         };
-        running.spawn(producer.run(coming, context.clone()));
+        running.spawn(producer.run(source, context.clone()));
     }
     if !schedules.is_empty() {
         let clock = context.clock;
@@ -138,26 +138,30 @@ pub(crate) fn start(producers: Vec<Producer>, context: &RunContext) -> JoinSet<C
 
 /// A lane's batches: prebuilt, or built on demand.
 enum Batches {
-    Same(Vec<Bytes>),
-    New(Box<BatchFactory>),
+    Prebuilt(Vec<Bytes>),
+    Fresh(Box<BatchFactory>),
 }
 
 impl Batches {
-    fn new(mut factory: BatchFactory, shapes: &Shapes, of: Stamping) -> Result<Self, BenchError> {
-        Ok(match of {
+    fn new(
+        mut factory: BatchFactory,
+        shapes: &Shapes,
+        stamping: Stamping,
+    ) -> Result<Self, BenchError> {
+        Ok(match stamping {
             Stamping::Once => {
                 let cycle = shapes.cycle().iter();
                 let created: Result<_, _> = cycle.map(|shape| factory.plain(shape)).collect();
-                Self::Same(created?)
+                Self::Prebuilt(created?)
             }
-            Stamping::Each => Self::New(Box::new(factory)),
+            Stamping::PerBatch => Self::Fresh(Box::new(factory)),
         })
     }
 
     fn create(&mut self, batch: &ScheduledBatch, shapes: &Shapes) -> Result<Bytes, BenchError> {
         match self {
-            Self::Same(cycle) => Ok(cycle[shapes.index(batch.number)].clone()),
-            Self::New(factory) => {
+            Self::Prebuilt(cycle) => Ok(cycle[shapes.index(batch.number)].clone()),
+            Self::Fresh(factory) => {
                 let shape = shapes.of(batch.number);
                 factory.stamped(shape, batch.due, batch.interval)
             }
@@ -172,17 +176,17 @@ enum BatchSource {
         /// Batches that are due.
         batches: flume::Receiver<ScheduledBatch>,
         /// A copy of the whole schedule.
-        schedule: Supply,
+        schedule: BatchSupply,
     },
     /// The producer itself, whenever the in-flight limit allows.
-    OnDemand(Supply),
+    OnDemand(BatchSupply),
 }
 
 /// State shared by the tasks of a producer.
 struct Shared {
     flow: Mutex<Flow>,
     /// Notified when an in-flight slot becomes free.
-    room: Notify,
+    slot_freed: Notify,
     clock: Clock,
     live: Arc<Live>,
 }
@@ -194,27 +198,27 @@ impl Shared {
     }
 
     /// Counts a completed batch and wakes the sender. Fails if no batch was in flight.
-    fn freed(&self, counted: Option<u64>) -> Result<(), BenchError> {
-        let counted = counted
-            .ok_or_else(|| protocol("received an acknowledgement with no batch in flight"))?;
-        self.live.acked(counted);
-        self.room.notify_one();
+    fn release_slot(&self, measured_records: Option<u64>) -> Result<(), BenchError> {
+        let measured_records = measured_records
+            .ok_or_else(|| protocol_error("received an acknowledgement with no batch in flight"))?;
+        self.live.acked(measured_records);
+        self.slot_freed.notify_one();
         Ok(())
     }
 
     async fn has_room(&self) {
         while !self.flow().has_room() {
-            self.room.notified().await;
+            self.slot_freed.notified().await;
         }
     }
 }
 
-fn protocol(reason: &str) -> BenchError {
+fn protocol_error(reason: &str) -> BenchError {
     BenchError::Client(ClientError::Protocol(reason.to_owned()))
 }
 
 impl Producer {
-    async fn run(self, coming: BatchSource, context: RunContext) -> ClientResults {
+    async fn run(self, source: BatchSource, context: RunContext) -> ClientResults {
         let RunContext {
             clock,
             window,
@@ -224,12 +228,12 @@ impl Producer {
         } = context;
         let shared = Arc::new(Shared {
             flow: Mutex::new(Flow::new(window, load.in_flight(), self.lanes.len())),
-            room: Notify::new(),
+            slot_freed: Notify::new(),
             clock,
             live: Arc::clone(live),
         });
-        let responded = load.acks != AcksOption::None;
-        let late = match &coming {
+        let expects_acks = load.acks != AcksOption::None;
+        let late = match &source {
             BatchSource::Due {
                 batches: scheduled,
                 schedule,
@@ -247,16 +251,16 @@ impl Producer {
             },
         ) in self.lanes.into_iter().enumerate()
         {
-            if responded {
+            if expects_acks {
                 tasks.spawn(receive_responses(lane, acks, Arc::clone(&shared)));
             }
             outgoing.push((sender, batches));
         }
         let sending = Sending {
-            coming,
+            source,
             lanes: outgoing,
             shapes: self.shapes,
-            answered: responded,
+            expects_acks,
         };
         tasks.spawn(sending.run(Arc::clone(&shared)));
         let ended = until_done(&mut tasks, &context).await;
@@ -268,13 +272,13 @@ impl Producer {
         });
         match ended {
             End::Done => {}
-            End::GivenUp if interrupt::is_signalled() => flow.interrupted(),
-            End::GivenUp => flow.give_up(clock.now()),
+            End::Abandoned if interrupt::is_signalled() => flow.interrupted(),
+            End::Abandoned => flow.abandon(clock.now()),
             End::Broken(error) => {
                 // An open loop omits nothing, so the rest of the schedule also counts as lost.
                 if let Some(schedule) = late {
-                    let known = flow.offered();
-                    let rest = schedule.skip_while(|batch| batch.number < known);
+                    let offered = flow.offered();
+                    let rest = schedule.skip_while(|batch| batch.number < offered);
                     rest.for_each(|batch| flow.offer(batch));
                 }
                 flow.broken(clock.now(), error);
@@ -289,7 +293,7 @@ enum End {
     /// All scheduled batches were sent and acknowledged.
     Done,
     /// The run stopped waiting.
-    GivenUp,
+    Abandoned,
     /// A connection or the broker failed.
     Broken(BenchError),
 }
@@ -298,40 +302,40 @@ async fn until_done(tasks: &mut JoinSet<Result<(), BenchError>>, context: &RunCo
     loop {
         let ended = tokio::select! {
             ended = tasks.join_next() => ended,
-            () = context.end() => return End::GivenUp,
+            () = context.end() => return End::Abandoned,
         };
         match ended {
             None => return End::Done,
             Some(Ok(Ok(()))) => {}
             Some(Ok(Err(error))) => return End::Broken(error),
-            Some(Err(error)) => return End::Broken(protocol(&error.to_string())),
+            Some(Err(error)) => return End::Broken(protocol_error(&error.to_string())),
         }
     }
 }
 
 /// The sending half of a producer.
 struct Sending {
-    coming: BatchSource,
+    source: BatchSource,
     lanes: Vec<(BatchSender, Batches)>,
     shapes: Arc<Shapes>,
-    answered: bool,
+    expects_acks: bool,
 }
 
 impl Sending {
     async fn run(mut self, shared: Arc<Shared>) -> Result<(), BenchError> {
-        while let Some(scheduled) = self.coming.next(&shared).await {
-            let (lane, scheduled) = self.placed(scheduled, &shared).await;
+        while let Some(scheduled) = self.source.next(&shared).await {
+            let (lane, scheduled) = self.next_sendable(scheduled, &shared).await;
             let (sender, batches) = &mut self.lanes[lane];
             let batch = batches.create(&scheduled, &self.shapes)?;
-            if matches!(self.coming, BatchSource::Due { .. }) {
+            if matches!(self.source, BatchSource::Due { .. }) {
                 shared
                     .flow()
                     .record_send_delay(&scheduled, shared.clock.now());
             }
             sender.send(batch).await?;
-            if !self.answered {
-                let counted = shared.flow().left(lane, shared.clock.now());
-                shared.freed(counted)?;
+            if !self.expects_acks {
+                let measured_records = shared.flow().complete_without_ack(lane, shared.clock.now());
+                shared.release_slot(measured_records)?;
             }
         }
         for (sender, _) in &mut self.lanes {
@@ -341,7 +345,11 @@ impl Sending {
     }
 
     /// Waits for an in-flight slot, then returns the lane and the batch to send.
-    async fn placed(&self, batch: ScheduledBatch, shared: &Shared) -> (usize, ScheduledBatch) {
+    async fn next_sendable(
+        &self,
+        batch: ScheduledBatch,
+        shared: &Shared,
+    ) -> (usize, ScheduledBatch) {
         shared.flow().offer(batch);
         loop {
             shared.has_room().await;
@@ -371,18 +379,18 @@ async fn receive_responses(
     shared: Arc<Shared>,
 ) -> Result<(), BenchError> {
     while let Some(code) = acks.next().await? {
-        let counted = {
+        let measured_records = {
             let (mut flow, now) = (shared.flow(), shared.clock.now());
             shared
                 .live
                 .waited(now.saturating_sub(flow.oldest_due(lane).unwrap_or(now)));
             flow.handle_response(lane, now, code)
         };
-        shared.freed(counted)?;
+        shared.release_slot(measured_records)?;
     }
     match shared.flow().in_flight_on(lane) {
         0 => Ok(()),
-        _ => Err(protocol(
+        _ => Err(protocol_error(
             "the broker ended a stream with acknowledgements outstanding",
         )),
     }

@@ -45,8 +45,8 @@ impl Live {
 
     /// Returns the larger of the two counts, so that no record counts twice.
     pub(crate) fn records(&self) -> u64 {
-        let both = [&self.acked, &self.delivered].map(|of| of.load(Ordering::Relaxed));
-        both[0].max(both[1])
+        let counts = [&self.acked, &self.delivered].map(|counter| counter.load(Ordering::Relaxed));
+        counts[0].max(counts[1])
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum Goal {
 #[derive(Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
-    drawing: Option<AbortHandle>,
+    draw_task: Option<AbortHandle>,
 }
 
 impl Progress {
@@ -75,19 +75,19 @@ impl Progress {
         live: Arc<Live>,
         interval: Duration,
     ) -> Self {
-        let (whole, unit) = match (goal, window.to) {
+        let (total, unit) = match (goal, window.to) {
             (Goal::Time, Some(to)) => (millis(to), Goal::Time),
             (Goal::Records(count), _) => (count, goal),
             (Goal::Time, None) => (0, Goal::Time),
         };
-        let bar = bar(whole, "{elapsed_precise} {bar:30} {percent:>3} %  {msg}");
+        let bar = bar(total, "{elapsed_precise} {bar:30} {percent:>3} %  {msg}");
         if bar.is_hidden() {
-            let drawing = (!interval.is_zero())
-                .then(|| tokio::spawn(lines(clock, window, live, interval)).abort_handle());
-            return Self { bar, drawing };
+            let draw_task = (!interval.is_zero())
+                .then(|| tokio::spawn(print_lines(clock, window, live, interval)).abort_handle());
+            return Self { bar, draw_task };
         }
         let drawn = bar.clone();
-        let drawing = tokio::spawn(async move {
+        let draw_task = tokio::spawn(async move {
             let mut before = 0;
             loop {
                 tokio::time::sleep(DRAW).await;
@@ -95,8 +95,8 @@ impl Progress {
                 let rate = (records - before) as f64 / DRAW.as_secs_f64();
                 before = records;
                 drawn.set_position(match unit {
-                    Goal::Time => millis(clock.now()).min(whole),
-                    Goal::Records(_) => records.min(whole),
+                    Goal::Time => millis(clock.now()).min(total),
+                    Goal::Records(_) => records.min(total),
                 });
                 drawn.set_message(match clock.now() < window.from {
                     true => "warming up".to_owned(),
@@ -106,22 +106,22 @@ impl Progress {
         });
         Self {
             bar,
-            drawing: Some(drawing.abort_handle()),
+            draw_task: Some(draw_task.abort_handle()),
         }
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if let Some(drawing) = &self.drawing {
-            drawing.abort();
+        if let Some(draw_task) = &self.draw_task {
+            draw_task.abort();
         }
         self.bar.finish_and_clear();
     }
 }
 
 /// Prints the rates of each interval.
-async fn lines(clock: Clock, window: Window, live: Arc<Live>, interval: Duration) {
+async fn print_lines(clock: Clock, window: Window, live: Arc<Live>, interval: Duration) {
     while clock.now() + interval < window.from {
         tokio::time::sleep(interval).await;
         eprintln!(
@@ -166,9 +166,9 @@ pub(crate) fn filling(bytes: u64) -> ProgressBar {
     )
 }
 
-fn bar(whole: u64, template: &str) -> ProgressBar {
+fn bar(total: u64, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the template is well formed");
-    ProgressBar::new(whole).with_style(style)
+    ProgressBar::new(total).with_style(style)
 }
 
 fn millis(time: Duration) -> u64 {

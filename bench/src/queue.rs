@@ -28,7 +28,7 @@ pub(crate) const MAX_RECORDS: u64 = 1 << 30;
 pub(crate) const NUMBER_LEN: usize = size_of::<u64>();
 
 /// A run fails after this long without progress. It exceeds the default lock duration.
-const SILENCE: Duration = Duration::from_secs(45);
+const STALL_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Maximum records whose produce result has not been checked.
 const DELIVERY_WINDOW: usize = 1 << 16;
@@ -63,14 +63,14 @@ struct Receipt {
 
 impl QueueLoad {
     pub(crate) fn records(&self) -> u64 {
-        let timed = self
+        let paced_count = self
             .load
             .rate()
             .map(|rate| (self.load.duration() * rate.get()).as_secs().max(1));
         self.load
             .count
             .map(NonZeroU64::get)
-            .or(timed)
+            .or(paced_count)
             .unwrap_or(BACKLOG)
     }
 
@@ -90,7 +90,10 @@ pub async fn run(options: &QueueLoad) -> Result<Report, BenchError> {
     let mut load = options.load.clone();
     if let Some(delay) = options.delay {
         // The margin allows for a difference between the clocks.
-        let setting = format!("delivery.delay.max.ms={}", (delay + SILENCE).as_millis());
+        let setting = format!(
+            "delivery.delay.max.ms={}",
+            (delay + STALL_TIMEOUT).as_millis()
+        );
         load.topic_config.push(
             setting
                 .parse::<Setting>()
@@ -238,7 +241,7 @@ async fn count(
     let mut seen = vec![false; total as usize];
     let (mut records, mut duplicates, mut work, mut latencies) =
         (0, 0, Duration::ZERO, Latencies::default());
-    let after = SILENCE + delay + options.work * options.max_records.get();
+    let after = STALL_TIMEOUT + delay + options.work * options.max_records.get();
     while records < total {
         let receipt = tokio::time::timeout(after, receipts.recv())
             .await

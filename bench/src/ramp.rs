@@ -11,7 +11,7 @@ use crate::target::Target;
 use crate::{BenchError, e2e, mixed, produce};
 
 /// The default starting rate.
-const FIRST_RATE: u32 = 1_000;
+const INITIAL_RATE: u32 = 1_000;
 
 /// Runs the ramp. Returns the report of the highest rate that met the bound. If none did or the
 /// broker was lost, returns the report of the last step.
@@ -19,7 +19,7 @@ const FIRST_RATE: u32 = 1_000;
 /// # Errors
 /// The broker is unreachable or rejects the topic.
 pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchError> {
-    let first = NonZeroU32::new(FIRST_RATE).expect("the constant is not zero");
+    let first = NonZeroU32::new(INITIAL_RATE).expect("the constant is not zero");
     let mut search = Search::new(load.rate().unwrap_or(first));
     let (mut steps, mut best, mut last) = (Vec::new(), None, None);
     let mut target = Target::open(load).await?;
@@ -31,7 +31,7 @@ pub async fn run(kind: Kind, load: &Load, bound: Bound) -> Result<Report, BenchE
         let measured = once(&mut target, kind, &load).await?;
         let report = Report::new(kind, &load, &measured);
         let step = step(rate.get(), bound, &measured, &report);
-        show(bound, &step);
+        print_step(bound, &step);
         steps.push(step);
         search.record_outcome(step.kept);
         let broken = report.lost.broken_at.is_some()
@@ -87,7 +87,7 @@ fn step(rate: u32, bound: Bound, measured: &Measured, report: &Report) -> Step {
         Kind::E2e => &results.delivered.latencies,
         _ => &results.acked.latencies,
     };
-    let latency = latencies.quantile(bound.quantile.share());
+    let latency = latencies.quantile(bound.quantile.fraction());
     let measured = latencies.count() > 0;
     Step {
         rate,
@@ -98,6 +98,6 @@ fn step(rate: u32, bound: Bound, measured: &Measured, report: &Report) -> Step {
 }
 
 /// Prints a step as soon as it finishes, because a ramp takes minutes.
-fn show(bound: Bound, step: &Step) {
+fn print_step(bound: Bound, step: &Step) {
     eprintln!("{}", step.line(&bound.quantile.to_string()));
 }

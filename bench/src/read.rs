@@ -50,7 +50,7 @@ impl Inspection {
 
 /// A consumer's stream of one partition.
 pub(crate) struct Reader {
-    place: PartitionIndex,
+    partition_index: PartitionIndex,
     batches: BatchReceiver,
     from: StartFrom,
 }
@@ -58,11 +58,11 @@ pub(crate) struct Reader {
 /// Assigns partitions to consumers: one each, or round-robin if there are fewer consumers.
 pub(crate) fn assigned(topics: &BenchTopics, load: &Load) -> Vec<(PartitionIndex, ClientRole)> {
     let consumers = load.consumers();
-    let of = |index| {
+    let partitions_of = |index| {
         let partitions = topics.partitions_of(index, consumers).into_iter();
         partitions.map(move |partition_index| (partition_index, ClientRole::Consumer(index)))
     };
-    (0..consumers).flat_map(of).collect()
+    (0..consumers).flat_map(partitions_of).collect()
 }
 
 /// Opens one stream.
@@ -78,7 +78,7 @@ pub(crate) async fn open(
     from: StartFrom,
 ) -> Result<Reader, BenchError> {
     Ok(Reader {
-        place: partition_index,
+        partition_index,
         batches: target
             .consumer(topics, partition_index, role, load, from)
             .await?,
@@ -138,7 +138,7 @@ impl Reader {
             let end = match &*finish.borrow_and_update() {
                 Finish::Open => None,
                 Finish::Now => return results,
-                Finish::At(ends) => Some(ends[self.place.0]),
+                Finish::At(ends) => Some(ends[self.partition_index.0]),
             };
             if end.is_some_and(|end| position.unwrap_or_default() >= end) {
                 return results;
@@ -150,7 +150,7 @@ impl Reader {
                     Err(_) => return results, // The run was aborted.
                 },
                 () = &mut ended, if end.is_some() => {
-                    missing(&mut results, position, end);
+                    count_missing(&mut results, position, end);
                     return results;
                 }
             };
@@ -163,7 +163,7 @@ impl Reader {
                 }
                 Ok(None) => {
                     results.error("the broker ended a stream before all records were read");
-                    missing(&mut results, position, end);
+                    count_missing(&mut results, position, end);
                     return results;
                 }
                 Err(error) => {
@@ -171,7 +171,7 @@ impl Reader {
                         context.clock.now().as_secs_f64() - context.window.from.as_secs_f64();
                     results.lost.broken_at = Some(since);
                     results.error(error);
-                    missing(&mut results, position, end);
+                    count_missing(&mut results, position, end);
                     return results;
                 }
             }
@@ -180,7 +180,7 @@ impl Reader {
 }
 
 /// Counts the unread records before `end` as undelivered.
-fn missing(results: &mut ClientResults, position: Option<Offset>, end: Option<Offset>) {
+fn count_missing(results: &mut ClientResults, position: Option<Offset>, end: Option<Offset>) {
     if let Some(end) = end {
         let position = position.unwrap_or_default();
         results.lost.undelivered += end.0.saturating_sub(position.0);
@@ -199,7 +199,7 @@ impl Counter<'_> {
         let records = batch.records();
         let size = self.context.load.record_size;
         let track = &mut results.delivered;
-        let mut counted = 0;
+        let mut measured_records = 0;
         let mut count = |due: Duration, records, bytes, latency| {
             if self.context.window.counts(due) {
                 let since = due - self.context.window.from;
@@ -207,7 +207,7 @@ impl Counter<'_> {
                 track.until = track
                     .until
                     .max(now.saturating_sub(self.context.window.from));
-                counted += records;
+                measured_records += records;
             }
         };
         match self.inspection {
@@ -245,7 +245,7 @@ impl Counter<'_> {
                 ControlFlow::Continue(())
             })?,
         }
-        self.context.live.delivered(counted);
+        self.context.live.delivered(measured_records);
         Ok(())
     }
 }

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 /// The search stops when the failing rate is within this factor of the passing rate. Smaller
 /// differences are run-to-run noise.
-const CLOSE: f64 = 1.05;
+const CONVERGENCE_FACTOR: f64 = 1.05;
 
 /// Attempts before a rate counts as too high, so that one hiccup of the machine does not decide.
-const TRIES: u32 = 2;
+const MAX_ATTEMPTS: u32 = 2;
 
 /// Maximum number of steps, including failed attempts. Twenty doublings cover a factor of a
 /// million.
@@ -22,9 +22,9 @@ const MAX_STEPS: usize = 48;
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
     rate: u32,
-    tries: u32,
+    attempts: u32,
     steps: usize,
-    passed: Option<u32>,
+    highest_passed: Option<u32>,
     failed: Option<u32>,
 }
 
@@ -34,9 +34,9 @@ impl Search {
     pub fn new(first: NonZeroU32) -> Self {
         Self {
             rate: first.get(),
-            tries: 0,
+            attempts: 0,
             steps: 0,
-            passed: None,
+            highest_passed: None,
             failed: None,
         }
     }
@@ -45,41 +45,41 @@ impl Search {
     #[must_use]
     pub fn next(&self) -> Option<NonZeroU32> {
         let close = self
-            .passed
+            .highest_passed
             .zip(self.failed)
             .is_some_and(|(passed, failed)| {
-                f64::from(failed) <= f64::from(passed) * CLOSE || failed - passed <= 1
+                f64::from(failed) <= f64::from(passed) * CONVERGENCE_FACTOR || failed - passed <= 1
             });
-        let over = close || self.steps >= MAX_STEPS;
-        NonZeroU32::new(self.rate).filter(|_| !over)
+        let is_done = close || self.steps >= MAX_STEPS;
+        NonZeroU32::new(self.rate).filter(|_| !is_done)
     }
 
     /// Returns the highest rate that passed.
     #[must_use]
     pub fn highest(&self) -> Option<u32> {
-        self.passed
+        self.highest_passed
     }
 
     /// Records the outcome for the rate from [`Self::next`].
-    pub fn record_outcome(&mut self, passed: bool) {
+    pub fn record_outcome(&mut self, has_passed: bool) {
         self.steps += 1;
-        self.tries += 1;
-        if !passed && self.tries < TRIES {
+        self.attempts += 1;
+        if !has_passed && self.attempts < MAX_ATTEMPTS {
             return;
         }
-        self.tries = 0;
-        match passed {
-            true => self.passed = Some(self.rate),
+        self.attempts = 0;
+        match has_passed {
+            true => self.highest_passed = Some(self.rate),
             false => self.failed = Some(self.rate),
         }
-        self.rate = match (self.passed, self.failed) {
-            (Some(passed), None) if passed == u32::MAX => 0,
-            (Some(passed), None) => passed.saturating_mul(2),
+        self.rate = match (self.highest_passed, self.failed) {
+            (Some(has_passed), None) if has_passed == u32::MAX => 0,
+            (Some(has_passed), None) => has_passed.saturating_mul(2),
             (None, Some(failed)) => failed / 2,
-            (Some(passed), Some(failed)) => {
-                let between = (f64::from(passed) * f64::from(failed)).sqrt();
+            (Some(has_passed), Some(failed)) => {
+                let midpoint = (f64::from(has_passed) * f64::from(failed)).sqrt();
                 // The two rates differ by more than one here.
-                (between.round() as u32).clamp(passed, failed)
+                (midpoint.round() as u32).clamp(has_passed, failed)
             }
             (None, None) => self.rate,
         };
@@ -114,9 +114,9 @@ impl Step {
     /// Formats the step as one line. `quantile` labels its latency.
     #[must_use]
     pub fn line(&self, quantile: &str) -> String {
-        let kept = if self.kept { "kept" } else { "NOT kept" };
+        let verdict = if self.kept { "kept" } else { "NOT kept" };
         format!(
-            "  {:>9} records/s: {:.0} reached, {quantile} {:.0} us, {kept}",
+            "  {:>9} records/s: {:.0} reached, {quantile} {:.0} us, {verdict}",
             self.rate, self.records_per_second, self.latency_us
         )
     }
@@ -142,8 +142,11 @@ mod tests {
         for first in [1, 1_000, 90_000, 100_000, 5_000_000] {
             for max in [7, 1_234, 99_999, 3_000_000] {
                 let (search, rates) = searched(first, |rate, _| rate <= max);
-                let found = search.highest().expect("some rate passes");
-                assert!(found <= max && f64::from(found) * CLOSE + 1.0 >= f64::from(max));
+                let highest = search.highest().expect("some rate passes");
+                assert!(
+                    highest <= max
+                        && f64::from(highest) * CONVERGENCE_FACTOR + 1.0 >= f64::from(max)
+                );
                 assert!(rates.len() < MAX_STEPS, "{first} to {max}: {rates:?}");
             }
         }
@@ -158,9 +161,9 @@ mod tests {
 
     #[test]
     fn the_search_terminates_if_all_rates_pass_or_fail() {
-        let (nothing, _) = searched(1_000, |_, _| false);
-        assert_eq!(nothing.highest(), None);
-        let (everything, _) = searched(1_000, |_, _| true);
-        assert_eq!(everything.highest(), Some(u32::MAX));
+        let (all_failing, _) = searched(1_000, |_, _| false);
+        assert_eq!(all_failing.highest(), None);
+        let (all_passing, _) = searched(1_000, |_, _| true);
+        assert_eq!(all_passing.highest(), Some(u32::MAX));
     }
 }

@@ -38,11 +38,11 @@ impl BatchSize {
     pub(crate) fn with(self, key: Option<&[u8]>, value_len: usize) -> Self {
         // The attributes, the header count, and deltas of the timestamp and offset up to a million.
         const FIXED_LEN: usize = 1 + 1 + 3 + 3;
-        let prefixed = |len: usize| len + (2 * len + 1).ilog2() as usize / 7 + 1;
-        let body = FIXED_LEN + prefixed(key.map_or(0, <[u8]>::len)) + prefixed(value_len);
+        let prefixed_len = |len: usize| len + (2 * len + 1).ilog2() as usize / 7 + 1;
+        let body = FIXED_LEN + prefixed_len(key.map_or(0, <[u8]>::len)) + prefixed_len(value_len);
         Self {
             values: self.values + value_len,
-            encoded: self.encoded + prefixed(body),
+            encoded: self.encoded + prefixed_len(body),
         }
     }
 
@@ -83,12 +83,15 @@ impl Shapes {
             lingering: lingering(load),
         };
         let mut random = fastrand::Rng::with_seed(seed);
-        let first = limits.draw(&mut random);
+        let first = limits.generate(&mut random);
         let mut cycle = vec![first];
         if !load.record_size.is_fixed() {
-            let each = PREPARED_BYTES / load.producers.get() as u64 / cycle[0].bytes.max(1);
-            let len = usize::try_from(each).unwrap_or(MAX_CYCLE);
-            cycle.resize_with(len.clamp(MIN_CYCLE, MAX_CYCLE), || limits.draw(&mut random));
+            let batches_per_producer =
+                PREPARED_BYTES / load.producers.get() as u64 / cycle[0].bytes.max(1);
+            let len = usize::try_from(batches_per_producer).unwrap_or(MAX_CYCLE);
+            cycle.resize_with(len.clamp(MIN_CYCLE, MAX_CYCLE), || {
+                limits.generate(&mut random)
+            });
         }
         Self { cycle }
     }
@@ -117,13 +120,13 @@ fn lingering(load: &Load) -> u32 {
     let (Some(linger), Some(rate)) = (load.linger, load.rate()) else {
         return u32::MAX;
     };
-    let apart = apart(rate.get(), load.producers.get());
-    let more = linger.as_nanos() / apart.as_nanos().max(1);
-    u32::try_from(more).map_or(u32::MAX, |more| more.saturating_add(1))
+    let interval = record_interval(rate.get(), load.producers.get());
+    let extra_records = linger.as_nanos() / interval.as_nanos().max(1);
+    u32::try_from(extra_records).map_or(u32::MAX, |extra_records| extra_records.saturating_add(1))
 }
 
 /// Returns the interval between one producer's records, given the total rate.
-pub(crate) fn apart(rate: u32, producers: usize) -> Duration {
+pub(crate) fn record_interval(rate: u32, producers: usize) -> Duration {
     let nanos = 1_000_000_000 * producers as u64 / u64::from(rate);
     Duration::from_nanos(nanos)
 }
@@ -137,7 +140,7 @@ struct Limits {
 }
 
 impl Limits {
-    fn draw(&self, random: &mut fastrand::Rng) -> Shape {
+    fn generate(&self, random: &mut fastrand::Rng) -> Shape {
         let (mut sizes, mut bytes) = (Vec::new(), BatchSize::EMPTY);
         let max = self.records.min(self.lingering) as usize;
         let mut full = self.records <= self.lingering;
@@ -177,8 +180,18 @@ mod tests {
         assert_eq!(Shapes::new(&load, 1).of(0).sizes.len(), 2);
         let load = self::load(&["produce", "--size", "1..1000", "--batch-bytes", "64KiB"]);
         let shapes = Shapes::new(&load, 1);
-        assert!(shapes.cycle().iter().all(|of| of.full && of.bytes <= 65536));
-        assert!(shapes.cycle().iter().all(|of| of.bytes > 65536 - 1000));
+        assert!(
+            shapes
+                .cycle()
+                .iter()
+                .all(|shape| shape.full && shape.bytes <= 65536)
+        );
+        assert!(
+            shapes
+                .cycle()
+                .iter()
+                .all(|shape| shape.bytes > 65536 - 1000)
+        );
     }
 
     #[test]
@@ -186,7 +199,7 @@ mod tests {
         let load = load(&["produce", "--size", "100..103"]);
         let sizes = |seed| {
             let shapes = Shapes::new(&load, seed);
-            let sizes: Vec<usize> = shapes.cycle().iter().map(|of| of.sizes[0]).collect();
+            let sizes: Vec<usize> = shapes.cycle().iter().map(|shape| shape.sizes[0]).collect();
             sizes
         };
         for size in 100..=103 {
@@ -199,17 +212,17 @@ mod tests {
 
     #[test]
     fn a_batch_includes_records_scheduled_during_linger() {
-        let with = |linger| {
+        let with_linger = |linger| {
             let line = format!("produce --rate 2000 --producers 2 --batch 50 --linger {linger}");
             let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
             let shapes = Shapes::new(&load, 1);
             (shapes.of(0).sizes.len(), shapes.of(0).full)
         };
         assert_eq!(
-            with("5ms"),
+            with_linger("5ms"),
             (6, false),
             "its first and those of five milliseconds"
         );
-        assert_eq!(with("1s"), (50, true), "no more than a batch holds");
+        assert_eq!(with_linger("1s"), (50, true), "no more than a batch holds");
     }
 }

@@ -29,7 +29,7 @@ use crate::kafka::{Frames, Rope};
 use crate::options::Stall;
 
 /// The supported APIs, up to the last versions that identify topics by name.
-const SERVED: [(ApiKey, i16); 8] = [
+const SUPPORTED_APIS: [(ApiKey, i16); 8] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
     (ApiKey::ListOffsets, ApiKey::ListOffsets.max_version()),
@@ -51,7 +51,7 @@ const OFFSET_LEN: usize = 8;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delays {
     /// The delay of every batch.
-    pub each: Duration,
+    pub per_batch: Duration,
     /// A period without acknowledgements, relative to the first batch.
     pub stall: Option<Stall>,
 }
@@ -72,7 +72,7 @@ pub async fn serve(listener: TcpListener, delays: Delays) -> std::io::Result<()>
         let sink = Arc::clone(&sink);
         tokio::spawn(async move {
             // One client's failure or disconnect does not affect the others.
-            let _ = sink.converse(stream).await;
+            let _ = sink.serve_connection(stream).await;
         });
     }
 }
@@ -92,7 +92,7 @@ struct Partition {
 }
 
 impl Sink {
-    async fn converse(&self, mut stream: TcpStream) -> Result<(), KafkaError> {
+    async fn serve_connection(&self, mut stream: TcpStream) -> Result<(), KafkaError> {
         let failed = |error| KafkaError::Connection {
             address: "a client".to_owned(),
             error,
@@ -103,7 +103,7 @@ impl Sink {
             let frame = frames.next(&mut stream, "a client").await?;
             let (version, correlation, response) = match decode_request(frame) {
                 Ok((header, Request::ApiVersions(_))) => {
-                    let response = offered(ErrorCode::None).into();
+                    let response = api_versions(ErrorCode::None).into();
                     (header.version, header.correlation_id, response)
                 }
                 Ok((header, request)) => match self.respond(request).await {
@@ -115,7 +115,7 @@ impl Sink {
                     correlation_id,
                     ..
                 }) => {
-                    let response = offered(ErrorCode::UnsupportedVersion).into();
+                    let response = api_versions(ErrorCode::UnsupportedVersion).into();
                     (0, correlation_id, response)
                 }
                 Err(_) => return Err(KafkaError::Protocol("unsupported request")),
@@ -129,10 +129,10 @@ impl Sink {
     async fn respond(&self, request: Request) -> Option<Response> {
         Some(match request {
             Request::Produce(request) => {
-                let responded = request.acks != 0;
+                let expects_response = request.acks != 0;
                 self.delay().await;
                 let response = self.produce(request);
-                return responded.then(|| response.into());
+                return expects_response.then(|| response.into());
             }
             Request::Fetch(request) => {
                 let response = self.fetch(&request);
@@ -160,15 +160,15 @@ impl Sink {
                 .into()
             }
             Request::DeleteTopics(request) => {
-                let gone = request.topic_names.into_iter().map(|name| {
-                    self.topics(|topics| topics.remove(&name));
+                let deleted = request.topic_names.into_iter().map(|name| {
+                    self.with_topics(|topics| topics.remove(&name));
                     DeletableTopicResult {
                         name: Some(name),
                         ..DeletableTopicResult::default()
                     }
                 });
                 DeleteTopicsResponse {
-                    responses: gone.collect(),
+                    responses: deleted.collect(),
                     ..DeleteTopicsResponse::default()
                 }
                 .into()
@@ -186,8 +186,8 @@ impl Sink {
     async fn delay(&self) {
         let first = *self.first_batch.get_or_init(Instant::now);
         // Even a sleep of zero waits for the timer's next millisecond.
-        if !self.delays.each.is_zero() {
-            tokio::time::sleep(self.delays.each).await;
+        if !self.delays.per_batch.is_zero() {
+            tokio::time::sleep(self.delays.per_batch).await;
         }
         if let Some(stall) = self.delays.stall {
             let (begin, end) = (first + stall.after, first + stall.after + stall.length);
@@ -227,7 +227,7 @@ impl Sink {
     /// Advances the partition and returns the batch's base offset.
     fn append(&self, topic: &str, partition: i32, batch: Bytes) -> Option<i64> {
         let count = i64::from(BatchHeader::parse(&batch).ok()?.record_count);
-        self.partition(topic, partition, |partition| {
+        self.with_partition(topic, partition, |partition| {
             let base = partition.end;
             partition.end += count;
             partition.last = Some((batch, count));
@@ -240,15 +240,17 @@ impl Sink {
         let mut bytes = 0;
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
-                let found = self.partition(&topic.topic, requested.partition, |of| of.clone());
-                let known = found.is_some();
+                let found = self.with_partition(&topic.topic, requested.partition, |partition| {
+                    partition.clone()
+                });
+                let is_known = found.is_some();
                 let found = found.unwrap_or_default();
-                let room = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
-                let records = found.since(requested.fetch_offset, room);
+                let max_bytes = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
+                let records = found.since(requested.fetch_offset, max_bytes);
                 bytes += records.len();
                 PartitionData {
                     partition_index: requested.partition,
-                    error_code: match known {
+                    error_code: match is_known {
                         true => ErrorCode::None as i16,
                         false => ErrorCode::UnknownTopicOrPartition as i16,
                     },
@@ -276,7 +278,7 @@ impl Sink {
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
                 let index = requested.partition_index;
-                let end = self.partition(&topic.name, index, |of| of.end);
+                let end = self.with_partition(&topic.name, index, |partition| partition.end);
                 ListOffsetsPartitionResponse {
                     partition_index: index,
                     error_code: match end {
@@ -306,7 +308,7 @@ impl Sink {
     fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
         let requested = request.topics.into_iter().flatten();
         let topics = requested.filter_map(|topic| topic.name).map(|name| {
-            let count = self.topics(|topics| topics.get(&name).map(Vec::len));
+            let count = self.with_topics(|topics| topics.get(&name).map(Vec::len));
             let partitions =
                 (0..)
                     .take(count.unwrap_or(0))
@@ -346,34 +348,35 @@ impl Sink {
     fn create(&self, name: &str, partitions: i32) {
         let partitions = usize::try_from(partitions).unwrap_or(1).max(1);
         let created = vec![Partition::default(); partitions];
-        self.topics(|topics| topics.insert(name.to_owned(), created));
+        self.with_topics(|topics| topics.insert(name.to_owned(), created));
     }
 
-    fn partition<T>(
+    fn with_partition<T>(
         &self,
         topic: &str,
         partition: i32,
-        of: impl FnOnce(&mut Partition) -> T,
+        action: impl FnOnce(&mut Partition) -> T,
     ) -> Option<T> {
         let index = usize::try_from(partition).ok()?;
-        self.topics(|topics| topics.get_mut(topic)?.get_mut(index).map(of))
+        self.with_topics(|topics| topics.get_mut(topic)?.get_mut(index).map(action))
     }
 
-    fn topics<T>(&self, of: impl FnOnce(&mut HashMap<String, Vec<Partition>>) -> T) -> T {
+    fn with_topics<T>(&self, action: impl FnOnce(&mut HashMap<String, Vec<Partition>>) -> T) -> T {
         // No lock holder panics in the middle of an update, so poisoning can be ignored.
-        of(&mut self.topics.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.topics.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Partition {
-    /// Repeats the last batch from `offset` until the end offset is reached or `room` is full. The
-    /// first batch may exceed `room`.
-    fn since(&self, mut offset: i64, room: usize) -> RecordSet {
+    /// Repeats the last batch from `offset` until the end offset is reached or `max_bytes` is full. The
+    /// first batch may exceed `max_bytes`.
+    fn since(&self, mut offset: i64, max_bytes: usize) -> RecordSet {
         let mut records = RecordSet::default();
         let Some((batch, count)) = &self.last else {
             return records;
         };
-        while offset < self.end && (records.is_empty() || records.len() + batch.len() <= room) {
+        while offset < self.end && (records.is_empty() || records.len() + batch.len() <= max_bytes)
+        {
             records.push(BytesMut::from(&offset.to_be_bytes()[..]).freeze());
             records.push(batch.slice(OFFSET_LEN..));
             offset += count;
@@ -382,8 +385,8 @@ impl Partition {
     }
 }
 
-fn offered(error: ErrorCode) -> ApiVersionsResponse {
-    let api_keys = SERVED.iter().map(|(api, max_version)| ApiVersion {
+fn api_versions(error: ErrorCode) -> ApiVersionsResponse {
+    let api_keys = SUPPORTED_APIS.iter().map(|(api, max_version)| ApiVersion {
         api_key: api.key(),
         min_version: api.served().min,
         max_version: *max_version,

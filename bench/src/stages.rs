@@ -263,15 +263,15 @@ pub(crate) mod tests {
 
     /// A thousand batches: 2 us to append, 70 to 80 us on the device, 5 us for the acknowledgement.
     pub(crate) fn document() -> Document {
-        let of = |nanos: &dyn Fn(u64) -> u64| {
+        let histogram = |nanos: &dyn Fn(u64) -> u64| {
             let mut latency = Latency::fine();
             (0..1_000).for_each(|n| latency.record(nanos(n), 1));
             Counts::from(&latency)
         };
         let stages = [
-            StageCounts::new(Stage::Append, of(&|_| 2_000)),
-            StageCounts::new(Stage::Device, of(&|n| 70_000 + n * 10)),
-            StageCounts::new(Stage::Ack, of(&|_| 5_000)),
+            StageCounts::new(Stage::Append, histogram(&|_| 2_000)),
+            StageCounts::new(Stage::Device, histogram(&|n| 70_000 + n * 10)),
+            StageCounts::new(Stage::Ack, histogram(&|_| 5_000)),
             StageCounts::new(Stage::Deliver, Counts::default()),
         ];
         Document {

@@ -34,7 +34,7 @@ pub struct SweepPoint {
 pub async fn run(kind: Kind, load: &Load) -> Result<Report, BenchError> {
     let mut rates = load.sweep.clone();
     rates.sort_by_key(|rate| rate.records(load.record_size));
-    let (mut points, mut shown) = (Vec::new(), None);
+    let (mut points, mut last_report) = (Vec::new(), None);
     let mut target = Target::open(load).await?;
     for rate in rates {
         let load = Load {
@@ -52,15 +52,16 @@ pub async fn run(kind: Kind, load: &Load) -> Result<Report, BenchError> {
         };
         eprintln!("{point}");
         let has_failed = !report.errors.is_empty() || report.lost.missing > 0;
-        if point.sustained || has_failed || shown.is_none() {
-            shown = Some(report);
+        if point.sustained || has_failed || last_report.is_none() {
+            last_report = Some(report);
         }
         points.push(point);
         if has_failed || interrupt::is_signalled() {
             break;
         }
     }
-    let mut report = shown.ok_or_else(|| BenchError::Options("--sweep has no rate".to_owned()))?;
+    let mut report =
+        last_report.ok_or_else(|| BenchError::Options("--sweep has no rate".to_owned()))?;
     if let Err(error) = target.close().await {
         report.errors.insert(error.to_string(), 1);
     }

@@ -126,7 +126,7 @@ impl Target {
     pub(crate) async fn open(load: &Load) -> Result<Self, BenchError> {
         millrace_engine::checks::raise_limits();
         let scratch = scratch(load)?;
-        let (endpoint, embedded) = match Address::of(load) {
+        let (endpoint, embedded) = match Address::for_load(load) {
             Some(address) => (
                 Endpoint::new(&address, &load.access, scratch.path()).await?,
                 None,
@@ -239,9 +239,9 @@ impl Target {
         topics: &BenchTopics,
         at: StartFrom,
     ) -> Result<Vec<Vec<u64>>, BenchError> {
-        let mut all = Vec::new();
+        let mut connected = Vec::new();
         for name in topics.names() {
-            all.push(match &self.broker {
+            connected.push(match &self.broker {
                 BrokerClients::Kafka(cluster) => cluster.offsets(name, at).await?,
                 BrokerClients::Quic(clients) => {
                     let (topic, mut offsets) = (clients[0].topic(name).await?, Vec::new());
@@ -256,7 +256,7 @@ impl Target {
                 }
             });
         }
-        Ok(all)
+        Ok(connected)
     }
 
     /// Returns the ids of the live brokers.
@@ -333,7 +333,7 @@ impl Target {
     }
 
     /// Returns a batch builder for one producer and partition.
-    pub(crate) fn batch_maker(
+    pub(crate) fn batch_factory(
         &self,
         topics: &BenchTopics,
         partition_index: PartitionIndex,
@@ -463,13 +463,13 @@ impl Target {
 
 /// Closes the clients concurrently, because each waits briefly for its close to be sent.
 async fn close_clients(clients: Vec<Client>) {
-    let goodbyes: Vec<_> = clients
+    let close_tasks: Vec<_> = clients
         .into_iter()
         .map(|client| tokio::spawn(client.close()))
         .collect();
-    for goodbye in goodbyes {
+    for close_task in close_tasks {
         // A task that panics has dropped its connections anyway.
-        let _ = goodbye.await;
+        let _ = close_task.await;
     }
 }
 
@@ -491,14 +491,14 @@ impl BrokerClients {
             Endpoint::Quic(quic) => quic,
             Endpoint::Kafka(cluster) => return Ok(Self::Kafka(cluster.clone())),
         };
-        let all = load.producers.get() + load.consumers();
-        let wanted = match load.connections {
+        let client_count = load.producers.get() + load.consumers();
+        let connection_count = match load.connections {
             None => 1,
-            Some(Connections::Shared(number)) => number.min(all),
-            Some(Connections::Each) => all,
+            Some(Connections::Shared(number)) => number.min(client_count),
+            Some(Connections::PerClient) => client_count,
         };
-        let mut clients = Vec::with_capacity(wanted);
-        for _ in 0..wanted {
+        let mut clients = Vec::with_capacity(connection_count);
+        for _ in 0..connection_count {
             clients.push(quic.connect().await?);
         }
         Ok(Self::Quic(clients))
@@ -540,18 +540,20 @@ mod tests {
 
     #[test]
     fn clients_reach_every_partition_of_every_topic() {
-        for (clients, of, partitions) in [(1, 3, 5), (4, 3, 5), (15, 3, 5), (40, 3, 5), (7, 1, 1)] {
-            let topics = topics(of, partitions);
+        for (clients, topic_count, partitions) in
+            [(1, 3, 5), (4, 3, 5), (15, 3, 5), (40, 3, 5), (7, 1, 1)]
+        {
+            let topics = topics(topic_count, partitions);
             let mut logs: Vec<LogId> = (0..clients)
                 .flat_map(|index| topics.partitions_of(index, clients))
                 .map(|partition_index| topics.log(partition_index))
                 .collect();
             logs.sort();
-            let reached = logs.len();
+            let log_count = logs.len();
             logs.dedup();
-            assert_eq!(logs.len(), of * partitions as usize);
+            assert_eq!(logs.len(), topic_count * partitions as usize);
             assert_eq!(
-                reached,
+                log_count,
                 logs.len().max(clients),
                 "none has a partition of another's"
             );

@@ -49,8 +49,8 @@ pub struct Report {
 /// The results of one repetition.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
-    with: f64,
-    without: f64,
+    transactional: f64,
+    plain: f64,
     commit: f64,
     single_commit: f64,
     single_record: f64,
@@ -77,7 +77,7 @@ pub async fn run(options: &TransactionsOptions) -> Result<Report, BenchError> {
     target.close().await?;
     let pairs = measured?;
     deleted?;
-    Ok(Report::of(&pairs, options.commit_every))
+    Ok(Report::from_pairs(&pairs, options.commit_every))
 }
 
 /// Creates records from the payload pool.
@@ -113,34 +113,34 @@ impl Bench<'_> {
     async fn pairs(&self, number: usize) -> Result<Vec<Pair>, BenchError> {
         let options = producer_options(self.topic, self.load);
         let id = format!("{}-transactions", self.topic);
-        let mut transactional = TransactionalOptions::new(id);
-        transactional.records = options.clone();
-        let mut with = self.client.transactional_producer(transactional).await?;
-        let without = self.client.producer(options).await?;
+        let mut txn_options = TransactionalOptions::new(id);
+        txn_options.records = options.clone();
+        let mut txn_producer = self.client.transactional_producer(txn_options).await?;
+        let plain_producer = self.client.producer(options).await?;
         let warm_up = self.load.warm_up() / 2;
-        self.in_transactions(&mut with, warm_up).await?;
-        self.plainly(&without, warm_up).await?;
+        self.run_transactional(&mut txn_producer, warm_up).await?;
+        self.run_plain(&plain_producer, warm_up).await?;
 
         let single = self.load.duration().mul_f64(SINGLE / 2.0);
         let stream = self.load.duration() / 2 - single;
         let mut pairs = Vec::with_capacity(number);
         for _ in 0..number {
-            let (with_rate, commits) = self.in_transactions(&mut with, stream).await?;
-            let without_rate = self.plainly(&without, stream).await?;
+            let (with_rate, commits) = self.run_transactional(&mut txn_producer, stream).await?;
+            let without_rate = self.run_plain(&plain_producer, stream).await?;
             pairs.push(Pair {
-                with: with_rate,
-                without: without_rate,
+                transactional: with_rate,
+                plain: without_rate,
                 commit: median(&commits),
-                single_commit: median(&self.single_commits(&mut with, single).await?),
-                single_record: median(&self.single_records(&without, single).await?),
+                single_commit: median(&self.single_commits(&mut txn_producer, single).await?),
+                single_record: median(&self.single_records(&plain_producer, single).await?),
             });
         }
-        without.close().await;
+        plain_producer.close().await;
         Ok(pairs)
     }
 
     /// Returns the throughput in MB/s and the commit latencies.
-    async fn in_transactions(
+    async fn run_transactional(
         &self,
         producer: &mut TransactionalProducer,
         time: Duration,
@@ -164,7 +164,7 @@ impl Bench<'_> {
         Ok((rate(bytes, started_at.elapsed()), commits))
     }
 
-    async fn plainly(&self, producer: &Producer, time: Duration) -> Result<f64, BenchError> {
+    async fn run_plain(&self, producer: &Producer, time: Duration) -> Result<f64, BenchError> {
         let (started_at, mut bytes) = (Instant::now(), 0);
         while started_at.elapsed() < time {
             let record = self.records.next();
@@ -234,18 +234,18 @@ fn median(latencies: &Latencies) -> f64 {
 }
 
 impl Report {
-    fn of(pairs: &[Pair], commit_every: Duration) -> Self {
-        let middle = |of: &dyn Fn(&Pair) -> f64| {
-            let mut all: Vec<f64> = pairs.iter().map(of).collect();
-            all.sort_by(f64::total_cmp);
-            all[all.len() / 2]
+    fn from_pairs(pairs: &[Pair], commit_every: Duration) -> Self {
+        let middle = |metric: &dyn Fn(&Pair) -> f64| {
+            let mut values: Vec<f64> = pairs.iter().map(metric).collect();
+            values.sort_by(f64::total_cmp);
+            values[values.len() / 2]
         };
         Self {
             pairs: pairs.len(),
             commit_every_ms: commit_every.as_secs_f64() * 1e3,
-            with_mb_per_s: middle(&|pair| pair.with),
-            without_mb_per_s: middle(&|pair| pair.without),
-            throughput_ratio: middle(&|pair| pair.with / pair.without),
+            with_mb_per_s: middle(&|pair| pair.transactional),
+            without_mb_per_s: middle(&|pair| pair.plain),
+            throughput_ratio: middle(&|pair| pair.transactional / pair.plain),
             commit_us: middle(&|pair| pair.commit),
             single_commit_us: middle(&|pair| pair.single_commit),
             single_record_us: middle(&|pair| pair.single_record),
@@ -280,15 +280,15 @@ mod tests {
 
     #[test]
     fn the_ratio_is_the_median_of_ratios_and_not_of_medians() {
-        let pair = |with, without| Pair {
-            with,
-            without,
+        let pair = |transactional, plain| Pair {
+            transactional,
+            plain,
             commit: 1.0,
             single_commit: 2.0,
             single_record: 1.0,
         };
         let pairs = [pair(1.0, 2.0), pair(9.0, 10.0), pair(8.0, 8.0)];
-        let report = Report::of(&pairs, Duration::from_millis(100));
+        let report = Report::from_pairs(&pairs, Duration::from_millis(100));
         assert_eq!(report.with_mb_per_s, 8.0);
         assert_eq!(report.without_mb_per_s, 8.0);
         assert_eq!(report.throughput_ratio, 0.9);

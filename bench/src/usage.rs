@@ -17,11 +17,11 @@ const TICK: Duration = Duration::from_millis(10);
 /// The sampling interval. It is short so that little is lost if a process exits.
 const SAMPLE: Duration = Duration::from_millis(250);
 
-/// Initial interval of the usage series, used until the run needs more than [`MAX_STRETCHES`].
-const FIRST_STRETCH: Duration = Duration::from_secs(1);
+/// Initial interval of the usage series, used until the run needs more than [`MAX_INTERVALS`].
+const INITIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of intervals in a series. A chart cannot show more.
-const MAX_STRETCHES: usize = 600;
+const MAX_INTERVALS: usize = 600;
 
 /// The processes whose CPU time and memory are attributed to the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub enum BrokerProcess {
 struct Reading {
     at: Instant,
     broker: Option<Process>,
-    this: Process,
+    own_process: Process,
     machine: Machine,
 }
 
@@ -118,7 +118,7 @@ impl Meter {
             let before = self.read()?;
             let (mut last, mut marks) = (before, IntervalReadings::new(before));
             loop {
-                let over = tokio::select! {
+                let has_ended = tokio::select! {
                     _ = &mut ended => true,
                     () = tokio::time::sleep(SAMPLE) => false,
                 };
@@ -127,9 +127,9 @@ impl Meter {
                     Ok(reading) => last = reading,
                     Err(_) => last = last.with_previous_broker_values()?,
                 }
-                if over {
+                if has_ended {
                     return Ok(Usage {
-                        series: marks.stretches(last),
+                        series: marks.intervals(last),
                         ..usage(&before, &last)
                     });
                 }
@@ -140,13 +140,13 @@ impl Meter {
     }
 
     fn read(&self) -> io::Result<Reading> {
-        let this = Process::read(std::process::id())?;
+        let own_process = Process::read(std::process::id())?;
         let broker = match &self.process {
             BrokerProcess::Pids(pids) => {
-                let each = pids.iter().map(|pid| Process::read(*pid));
-                Some(each.sum::<io::Result<Process>>()?)
+                let processes = pids.iter().map(|pid| Process::read(*pid));
+                Some(processes.sum::<io::Result<Process>>()?)
             }
-            BrokerProcess::This => Some(this),
+            BrokerProcess::This => Some(own_process),
             BrokerProcess::Unknown => None,
         };
         Ok(Reading {
@@ -155,7 +155,7 @@ impl Meter {
                 embedded: self.process == BrokerProcess::This,
                 ..process
             }),
-            this,
+            own_process,
             machine: Machine::read()?,
         })
     }
@@ -167,14 +167,14 @@ impl Reading {
         Ok(Self {
             at: Instant::now(),
             broker: self.broker,
-            this: Process::read(std::process::id())?,
+            own_process: Process::read(std::process::id())?,
             machine: Machine::read()?,
         })
     }
 }
 
 /// The readings at the interval boundaries of a series. For a long run the width doubles as needed
-/// to stay within [`MAX_STRETCHES`].
+/// to stay within [`MAX_INTERVALS`].
 #[derive(Debug)]
 struct IntervalReadings {
     width: Duration,
@@ -184,7 +184,7 @@ struct IntervalReadings {
 impl IntervalReadings {
     fn new(first: Reading) -> Self {
         Self {
-            width: FIRST_STRETCH,
+            width: INITIAL_INTERVAL,
             readings: vec![first],
         }
     }
@@ -199,7 +199,7 @@ impl IntervalReadings {
             return;
         }
         self.readings.push(reading);
-        if self.readings.len() > MAX_STRETCHES {
+        if self.readings.len() > MAX_INTERVALS {
             self.width *= 2;
             let mut number = 0..;
             self.readings
@@ -209,7 +209,7 @@ impl IntervalReadings {
 
     /// Returns the intervals up to `last`. A short final interval is merged into the previous one,
     /// because the kernel counts in coarse ticks.
-    fn stretches(mut self, last: Reading) -> Vec<Stretch> {
+    fn intervals(mut self, last: Reading) -> Vec<Stretch> {
         if self.readings.len() > 1 && last.at - self.newest().at < self.width / 2 {
             self.readings.pop();
         }
@@ -220,7 +220,7 @@ impl IntervalReadings {
             Stretch {
                 at: (pair[0].at - start).as_secs_f64(),
                 seconds: usage.seconds,
-                broker_cpu_seconds: usage.broker.map(|of| of.cpu_seconds),
+                broker_cpu_seconds: usage.broker.map(|broker| broker.cpu_seconds),
                 load_cpu_seconds: usage.load_cpu_seconds,
                 other_cpu_seconds: usage.other_cpu_seconds,
                 stolen_cpu_seconds: usage.stolen_cpu_seconds,
@@ -251,7 +251,7 @@ impl Metering {
 
 fn usage(before: &Reading, after: &Reading) -> Usage {
     let seconds = |before: Duration, after: Duration| after.saturating_sub(before).as_secs_f64();
-    let load = seconds(before.this.cpu, after.this.cpu);
+    let load = seconds(before.own_process.cpu, after.own_process.cpu);
     let broker = before.broker.zip(after.broker);
     let broker = broker.map(|(before, after)| BrokerUsage {
         embedded: after.embedded,
@@ -259,14 +259,14 @@ fn usage(before: &Reading, after: &Reading) -> Usage {
         resident_bytes: after.resident_bytes,
         peak_resident_bytes: after.peak_resident_bytes,
     });
-    let apart = broker.filter(|broker| !broker.embedded);
-    let ours = load + apart.map_or(0.0, |broker| broker.cpu_seconds);
+    let external_broker = broker.filter(|broker| !broker.embedded);
+    let benchmark_cpu_seconds = load + external_broker.map_or(0.0, |broker| broker.cpu_seconds);
     let busy = seconds(before.machine.busy, after.machine.busy);
     Usage {
         seconds: (after.at - before.at).as_secs_f64(),
         broker,
         load_cpu_seconds: load,
-        other_cpu_seconds: (busy - ours).max(0.0),
+        other_cpu_seconds: (busy - benchmark_cpu_seconds).max(0.0),
         stolen_cpu_seconds: seconds(before.machine.stolen, after.machine.stolen),
         series: Vec::new(),
     }
@@ -291,10 +291,10 @@ impl Process {
         let status = file("status")?;
         Ok(Self {
             embedded: false,
-            cpu: process_cpu(pid).ok_or_else(gone)?,
+            cpu: process_cpu(pid).ok_or_else(process_exited)?,
             // A zombie process has no memory fields.
-            resident_bytes: kilobytes(&status, "VmRSS:").ok_or_else(gone)?,
-            peak_resident_bytes: kilobytes(&status, "VmHWM:").ok_or_else(gone)?,
+            resident_bytes: kilobytes(&status, "VmRSS:").ok_or_else(process_exited)?,
+            peak_resident_bytes: kilobytes(&status, "VmHWM:").ok_or_else(process_exited)?,
         })
     }
 }
@@ -362,7 +362,7 @@ fn kilobytes(status: &str, name: &str) -> Option<u64> {
     Some(number * 1024)
 }
 
-fn gone() -> io::Error {
+fn process_exited() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the process has ended")
 }
 
@@ -391,9 +391,9 @@ pub struct Environment {
 impl Environment {
     /// Describes this machine and build.
     #[must_use]
-    pub fn here() -> Self {
-        let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let name = cpus.lines().find_map(|line| {
+    pub fn current() -> Self {
+        let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        let name = cpuinfo.lines().find_map(|line| {
             let (field, value) = line.split_once(':')?;
             (field.trim() == "model name").then(|| value.trim().to_owned())
         });
@@ -425,7 +425,7 @@ impl fmt::Display for Environment {
 /// Returns the kernel's name for the file system of a directory.
 #[must_use]
 pub fn file_system(directory: &Path) -> Option<String> {
-    Host::this().file_system(directory)
+    Host::local().file_system(directory)
 }
 
 /// Returns whether the named file system keeps its data only in memory.
@@ -472,7 +472,7 @@ mod tests {
         Reading {
             at,
             broker: Some(process(broker)),
-            this: process(this),
+            own_process: process(this),
             machine: Machine {
                 busy: Duration::from_secs(busy),
                 stolen: Duration::ZERO,
@@ -505,11 +505,11 @@ mod tests {
         }
         let mut last = reading(at(2_300), 9, 0, 10);
         last.machine.stolen = Duration::from_secs(1);
-        let series = marks.stretches(last);
-        let figures = series.iter().map(|of| {
-            let broker = of.broker_cpu_seconds.expect("it runs here");
-            let others = (of.other_cpu_seconds, of.stolen_cpu_seconds);
-            (of.at, of.seconds, broker, others)
+        let series = marks.intervals(last);
+        let figures = series.iter().map(|interval| {
+            let broker = interval.broker_cpu_seconds.expect("it runs here");
+            let others = (interval.other_cpu_seconds, interval.stolen_cpu_seconds);
+            (interval.at, interval.seconds, broker, others)
         });
         let expected = [(0.0, 1.0, 4.0, (0.0, 0.0)), (1.0, 1.3, 5.0, (1.0, 1.0))];
         assert_eq!(figures.collect::<Vec<_>>(), expected);
@@ -521,20 +521,23 @@ mod tests {
         let mut marks = IntervalReadings::new(reading(start, 0, 0, 0));
         let read = |second| reading(start + Duration::from_secs(second), second, 0, second);
         (1..=3_000).for_each(|second| marks.record_reading(read(second)));
-        let series = marks.stretches(read(3_001));
-        assert!(series.len() <= MAX_STRETCHES, "{}", series.len());
+        let series = marks.intervals(read(3_001));
+        assert!(series.len() <= MAX_INTERVALS, "{}", series.len());
         let (last, others) = series.split_last().expect("there are some");
-        assert!(others.iter().all(|of| of.seconds == 8.0));
+        assert!(others.iter().all(|interval| interval.seconds == 8.0));
         assert!(last.seconds >= 4.0, "{}", last.seconds);
-        let whole: f64 = series.iter().filter_map(|of| of.broker_cpu_seconds).sum();
-        assert_eq!(whole, 3_001.0);
+        let total: f64 = series
+            .iter()
+            .filter_map(|interval| interval.broker_cpu_seconds)
+            .sum();
+        assert_eq!(total, 3_001.0);
     }
 
     #[test]
     fn this_process_can_be_read() {
         let meter = Meter::new(BrokerProcess::This).expect("/proc is there");
         let reading = meter.read().expect("/proc is there");
-        assert!(reading.this.resident_bytes > 0);
+        assert!(reading.own_process.resident_bytes > 0);
         assert!(Meter::new(BrokerProcess::Pids(vec![u32::MAX])).is_err());
     }
 

@@ -7,7 +7,7 @@ use crate::options::Load;
 
 /// How long a run waits for outstanding records after its window ends. A stall at the very end is
 /// still measured in full, but a slow or dead broker cannot block the run forever.
-pub const DRAIN: Duration = Duration::from_secs(5);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A clock relative to the start of a run.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +92,7 @@ impl Window {
     /// Returns when the run stops waiting, or `None` if it ends by count.
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
-        Some(self.to? + DRAIN)
+        Some(self.to? + DRAIN_TIMEOUT)
     }
 
     /// Returns the wall time for computing throughput: the window's length, or `until` if the last

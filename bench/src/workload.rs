@@ -4,7 +4,9 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::options::{CompressionOption, Keys, Kind, Load, MAX_PLACES, Payload, Rate, SizeRange};
+use crate::options::{
+    CompressionOption, Keys, Kind, Load, MAX_TOTAL_PARTITIONS, Payload, Rate, SizeRange,
+};
 use crate::payload::MAX_FILE_LEN;
 use crate::yaml::Entries;
 
@@ -29,7 +31,7 @@ const KEYS: [&str; 17] = [
 ];
 
 const POSITIVE: &str = "a positive whole number";
-const WHOLE: &str = "a whole number of 0 or more";
+const NON_NEGATIVE: &str = "a whole number of 0 or more";
 
 /// A load that a file describes.
 #[derive(Debug)]
@@ -43,22 +45,26 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Reads a file. The options in `load` override it; `is_given` tells for those with a default
+    /// Reads a file. The options in `load` override it; `is_explicit` tells for those with a default
     /// whether the command line has them.
     ///
     /// # Errors
     /// A message that names the file and the invalid key.
-    pub fn read(path: &Path, load: &Load, is_given: &dyn Fn(&str) -> bool) -> Result<Self, String> {
+    pub fn read(
+        path: &Path,
+        load: &Load,
+        is_explicit: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, String> {
         let mut workload = Self {
             kind: Kind::E2e,
             load: load.clone(),
             notes: Vec::new(),
         };
         let applied = Entries::read(path, &KEYS).and_then(|file| {
-            workload.set_clients(&file, is_given)?;
+            workload.set_clients(&file, is_explicit)?;
             workload.set_time(&file)?;
             workload.set_keys(&file)?;
-            if !is_given("payload") {
+            if !is_explicit("payload") {
                 workload.set_payload(&file, path)?;
             }
             workload.load.check(workload.kind)
@@ -70,24 +76,24 @@ impl Workload {
     fn set_clients(
         &mut self,
         file: &Entries,
-        is_given: &dyn Fn(&str) -> bool,
+        is_explicit: &dyn Fn(&str) -> bool,
     ) -> Result<(), String> {
         let load = &mut self.load;
         load.application.selected = true;
         load.label = load.label.take().or(file.get("name", "text")?);
-        if !is_given("topics") {
+        if !is_explicit("topics") {
             let existing = NonZeroU32::new(load.application.topic.len() as u32);
             load.topics = existing.unwrap_or(file.require("topics", POSITIVE)?);
         }
-        if !is_given("partitions") {
+        if !is_explicit("partitions") {
             load.partitions = file.require("partitionsPerTopic", POSITIVE)?;
         }
-        if !is_given("producers") {
-            let each: NonZeroUsize = file.require("producersPerTopic", POSITIVE)?;
-            load.producers =
-                each.saturating_mul(load.topics.try_into().unwrap_or(NonZeroUsize::MAX));
+        if !is_explicit("producers") {
+            let producers_per_topic: NonZeroUsize = file.require("producersPerTopic", POSITIVE)?;
+            load.producers = producers_per_topic
+                .saturating_mul(load.topics.try_into().unwrap_or(NonZeroUsize::MAX));
         }
-        if !is_given("record_size") {
+        if !is_explicit("record_size") {
             let size = file.require::<NonZeroU32>("messageSize", POSITIVE)?.get() as usize;
             load.record_size = SizeRange {
                 from: size,
@@ -95,7 +101,7 @@ impl Workload {
             };
         }
         let count = |key| {
-            file.get(key, WHOLE)
+            file.get(key, NON_NEGATIVE)
                 .map(|count| count.and_then(NonZeroUsize::new))
         };
         let groups = load.application.groups.or(count("subscriptionsPerTopic")?);
@@ -105,20 +111,20 @@ impl Workload {
             None => self.kind = Kind::Produce,
         }
         // As in Kafka, a driver's `batch.size` admits one larger record, and its consumers may be unused.
-        if !is_given("batch_bytes") {
+        if !is_explicit("batch_bytes") {
             load.batch_bytes = load
                 .batch_bytes
                 .map(|bytes| bytes.max(load.record_size.to as u64));
         }
-        if !is_given("fetch") && self.kind == Kind::Produce {
+        if !is_explicit("fetch") && self.kind == Kind::Produce {
             load.fetch = None;
         }
-        if !is_given("commit_interval") && self.kind == Kind::Produce {
+        if !is_explicit("commit_interval") && self.kind == Kind::Produce {
             load.application.commit_interval = None;
         }
-        if load.places() > MAX_PLACES {
+        if load.places() > MAX_TOTAL_PARTITIONS {
             return Err(format!(
-                "topics and partitionsPerTopic amount to {} partitions, and the limit is {MAX_PLACES}: lower --topics or --partitions",
+                "topics and partitionsPerTopic amount to {} partitions, and the limit is {MAX_TOTAL_PARTITIONS}: lower --topics or --partitions",
                 load.places()
             ));
         }
@@ -143,7 +149,9 @@ impl Workload {
                     .ok_or("testDurationMinutes is 0 or missing: set it or --duration")?,
             );
         }
-        let rate = file.get("producerRate", WHOLE)?.and_then(NonZeroU32::new);
+        let rate = file
+            .get("producerRate", NON_NEGATIVE)?
+            .and_then(NonZeroU32::new);
         if !load.is_open_loop() {
             load.rate = rate.map(Rate::Records);
         }
@@ -213,7 +221,7 @@ impl Workload {
             Some(payload) => {
                 if payload
                     .metadata()
-                    .is_ok_and(|found| found.len() != size as u64)
+                    .is_ok_and(|metadata| metadata.len() != size as u64)
                 {
                     self.notes.push(format!(
                         "payloadFile {name:?} does not have {size} bytes: it is cut or repeated"

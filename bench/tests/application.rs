@@ -208,9 +208,9 @@ fn workers_are_authenticated_aggregated_and_monitored() {
     assert!(String::from_utf8_lossy(&rejected.stderr).contains("authentication failed"));
 
     let load = format!("{load} {}", secret.path().display());
-    let whole = complete(&format!("e2e {load} --consumers 2 --count 200"));
-    assert_eq!(whole.end_to_end_latency.unwrap().count, 200);
-    let workers = whole.application.unwrap().workers;
+    let complete_run = complete(&format!("e2e {load} --consumers 2 --count 200"));
+    assert_eq!(complete_run.end_to_end_latency.unwrap().count, 200);
+    let workers = complete_run.application.unwrap().workers;
     assert!(
         workers
             .iter()

@@ -39,7 +39,7 @@ fn start_sink(options: &str) -> BrokerProcess {
 
 #[test]
 fn conflicting_options_have_a_distinct_exit_code() {
-    for (line, word) in [
+    for (line, expected) in [
         ("produce --consumers 3", "--consumers"),
         ("consume --rate 5", "--rate"),
         ("produce --broker-pid 1", "--broker-pid"),
@@ -50,7 +50,7 @@ fn conflicting_options_have_a_distinct_exit_code() {
     ] {
         let (code, report, last_error) = run(line);
         assert_eq!(code, Some(2), "{line}: {last_error}");
-        assert!(last_error.contains(word), "{line}: {last_error}");
+        assert!(last_error.contains(expected), "{line}: {last_error}");
         assert_eq!(report, "", "{line}");
     }
 }
@@ -148,13 +148,13 @@ fn a_ramp_reports_each_step_and_fails_if_none_meets_the_bound() {
 
 #[test]
 fn a_linger_time_without_a_unit_has_a_warning() {
-    for (linger, warns) in [("5", true), ("5s", false), ("0", false)] {
+    for (linger, should_warn) in [("5", true), ("5s", false), ("0", false)] {
         let (code, _, errors) = run(&format!(
             "run workloads/keyed.yaml --dry-run --linger {linger}"
         ));
         assert_eq!(
             (code, errors.contains(" seconds; write ")),
-            (Some(0), warns),
+            (Some(0), should_warn),
             "{errors}"
         );
     }

@@ -11,7 +11,7 @@ use millrace_engine::config::Layers;
 use millrace_engine::{Broker, RunningBroker};
 
 /// Starts a sink that runs until the test ends.
-async fn listening() -> SocketAddr {
+async fn start_sink() -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has a free port");
     let address = listener.local_addr().expect("it is bound");
@@ -20,12 +20,12 @@ async fn listening() -> SocketAddr {
 }
 
 /// A two-shard broker on an empty directory, which is removed on drop.
-struct Started {
+struct TestBroker {
     broker: RunningBroker,
     _directory: tempfile::TempDir,
 }
 
-impl Started {
+impl TestBroker {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let data_dir = directory.path().join("data").display().to_string();
@@ -56,8 +56,8 @@ impl Started {
     }
 }
 
-fn load(mode: &str, address: SocketAddr, more: &str) -> Load {
-    let line = format!("millrace-bench {mode} --kafka {address} {more}");
+fn load(mode: &str, address: SocketAddr, extra_args: &str) -> Load {
+    let line = format!("millrace-bench {mode} --kafka {address} {extra_args}");
     match Options::parse_from(line.split_ascii_whitespace()).mode {
         Mode::Produce(load) | Mode::Consume(load) | Mode::E2e(load) | Mode::Mixed(load) => load,
         other => panic!("not a load: {other:?}"),
@@ -77,23 +77,27 @@ async fn producers_are_acknowledged() {
     let shape =
         "--producers 3 --partitions 2 --batch 5 --in-flight 4 --duration 200ms --warm-up 0s";
     for acks in ["all", "1", "0"] {
-        let more = format!("{shape} --acks {acks}");
-        let load = load("produce", listening().await, &more);
+        let extra_args = format!("{shape} --acks {acks}");
+        let load = load("produce", start_sink().await, &extra_args);
         let measured = produce::run(&load).await.unwrap();
         without_errors(&measured);
         let acked = &measured.tally.acked;
         assert!(acked.records > 0, "acks {acks}");
         assert_eq!(acked.records % 5, 0);
         assert_eq!(acked.bytes, acked.records * 1024);
-        let measures = acked.latencies.count() > 0;
-        assert_eq!(measures, acks != "0", "without answers there is no latency");
+        let has_latencies = acked.latencies.count() > 0;
+        assert_eq!(
+            has_latencies,
+            acks != "0",
+            "without answers there is no latency"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_record_of_a_filled_topic_is_read_once() {
-    let more = "--partitions 2 --batch 7 --record-size 100 --fill 70000 --fetch 4KiB";
-    let load = load("consume", listening().await, more);
+    let extra_args = "--partitions 2 --batch 7 --record-size 100 --fill 70000 --fetch 4KiB";
+    let load = load("consume", start_sink().await, extra_args);
     let measured = consume::run(&load).await.unwrap();
     without_errors(&measured);
     assert_eq!(measured.tally.delivered.records, 2 * 50 * 7);
@@ -101,8 +105,8 @@ async fn every_record_of_a_filled_topic_is_read_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sent_records_are_delivered() {
-    let more = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
-    let load = load("e2e", listening().await, more);
+    let extra_args = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
+    let load = load("e2e", start_sink().await, extra_args);
     let measured = e2e::run(&load).await.unwrap();
     without_errors(&measured);
     let results = &measured.tally;
@@ -123,21 +127,22 @@ async fn an_unreachable_broker_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_kafka_listener_serves_produce_and_consume_loads() {
-    let broker = Started::new();
-    let more = "--producers 3 --partitions 2 --batch 5 --in-flight 4 --duration 200ms --warm-up 0s";
-    let load = load("produce", broker.kafka(), more);
+    let broker = TestBroker::new();
+    let extra_args =
+        "--producers 3 --partitions 2 --batch 5 --in-flight 4 --duration 200ms --warm-up 0s";
+    let load = load("produce", broker.kafka(), extra_args);
     let measured = produce::run(&load).await.unwrap();
     without_errors(&measured);
     assert!(measured.tally.acked.records > 0);
 
-    let more = "--partitions 3 --batch 7 --record-size 100 --fill 105000 --fetch 4KiB";
-    let load = self::load("consume", broker.kafka(), more);
+    let extra_args = "--partitions 3 --batch 7 --record-size 100 --fill 105000 --fetch 4KiB";
+    let load = self::load("consume", broker.kafka(), extra_args);
     let measured = consume::run(&load).await.unwrap();
     without_errors(&measured);
     assert_eq!(measured.tally.delivered.records, 3 * 50 * 7);
 
-    let more = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
-    let load = self::load("e2e", broker.kafka(), more);
+    let extra_args = "--rate 200 --duration 300ms --warm-up 0s --in-flight 8";
+    let load = self::load("e2e", broker.kafka(), extra_args);
     let measured = e2e::run(&load).await.unwrap();
     without_errors(&measured);
     assert_eq!(measured.tally.acked.records, 60);

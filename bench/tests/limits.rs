@@ -11,8 +11,11 @@ fn bench(line: &str) -> std::process::Output {
     command.args(line.split_ascii_whitespace());
     command.env("TMPDIR", directory.path());
     let done = command.output().unwrap();
-    let left: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
-    assert!(left.is_empty(), "{line} left {left:?}");
+    let remaining_files: Vec<_> = std::fs::read_dir(directory.path()).unwrap().collect();
+    assert!(
+        remaining_files.is_empty(),
+        "{line} left {remaining_files:?}"
+    );
     done
 }
 
@@ -31,13 +34,13 @@ fn latency_is_compared_with_append_and_round_trip() {
     let limits = &report["limits"];
     let binding = "quic.round_trip.1KiB + disk.append.4KiB";
     assert_eq!(limits["binding"], binding);
-    let of = |name: &str| limits[name].as_array().unwrap().iter();
+    let entries = |name: &str| limits[name].as_array().unwrap().iter();
     let median_of = |item: &Value| item["latency"]["p50_us"].as_f64().unwrap();
-    let limit: f64 = of("items").map(median_of).sum();
+    let limit: f64 = entries("items").map(median_of).sum();
     let median = report["ack_latency"]["p50_us"].as_f64().unwrap();
     let ratio = limits["ratio"].as_f64().unwrap();
     assert!((ratio - median / limit).abs() < 1e-6, "{limits}");
-    for (mean, (before, after)) in of("items").zip(of("before").zip(of("after"))) {
+    for (mean, (before, after)) in entries("items").zip(entries("before").zip(entries("after"))) {
         let counts = [before, after].map(|item| item["count"].as_u64().unwrap());
         assert!(counts.iter().all(|count| *count > 0), "{limits}");
         assert_eq!(mean["count"], counts[0] + counts[1]);

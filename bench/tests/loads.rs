@@ -67,26 +67,29 @@ async fn excess_consumers_read_the_same_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sizes_of_a_range_are_counted_byte_by_byte() {
-    for more in [
+    for extra_args in [
         "",
         "--batch-bytes 2KiB",
         "--batch 5 --linger 10ms --compression lz4",
     ] {
         let line = format!(
-            "e2e --size 10..500 {more} --payload text --rate 1000 --duration 300ms --warm-up 0s \
+            "e2e --size 10..500 {extra_args} --payload text --rate 1000 --duration 300ms --warm-up 0s \
              --in-flight 32"
         );
         let (measured, _) = measured(&line).await;
         let results = measured.tally;
         assert!(
             results.acked.records >= 290,
-            "{more}: {}",
+            "{extra_args}: {}",
             results.acked.records
         );
-        assert_eq!(results.delivered.records, results.acked.records, "{more}");
+        assert_eq!(
+            results.delivered.records, results.acked.records,
+            "{extra_args}"
+        );
         // Records are counted individually, so the bytes at the window's edge are prorated.
         let off = results.delivered.bytes.abs_diff(results.acked.bytes);
-        assert!(off <= 2_500, "{more}: {off}");
+        assert!(off <= 2_500, "{extra_args}: {off}");
     }
 }
 
@@ -127,8 +130,8 @@ async fn both_sides_of_a_mixed_load_are_reported() {
     );
 
     let line = format!("mixed --from beginning --fill 1MiB --cold {shape}");
-    let (behind, _) = self::measured(&line).await;
-    assert!(behind.tally.delivered.records > 0);
+    let (lagging, _) = self::measured(&line).await;
+    assert!(lagging.tally.delivered.records > 0);
 
     let line = format!("consume --from tail --rate 2000 {shape}");
     let (tail, report) = self::measured(&line).await;
@@ -138,8 +141,8 @@ async fn both_sides_of_a_mixed_load_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_reach_the_topics() {
-    let wrong = "millrace-bench produce --topic-config no.such.setting=1";
-    let Mode::Produce(load) = Options::parse_from(wrong.split_ascii_whitespace()).mode else {
+    let invalid = "millrace-bench produce --topic-config no.such.setting=1";
+    let Mode::Produce(load) = Options::parse_from(invalid.split_ascii_whitespace()).mode else {
         panic!("not produce");
     };
     let error = produce::run(&load).await.unwrap_err().to_string();
@@ -149,8 +152,8 @@ async fn settings_reach_the_topics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_are_compared_with_a_non_transactional_run() {
-    let options = |more: &str| {
-        let line = format!("millrace-bench transactions --embedded --in-flight 5 {more}");
+    let options = |extra_args: &str| {
+        let line = format!("millrace-bench transactions --embedded --in-flight 5 {extra_args}");
         match Options::parse_from(line.split_ascii_whitespace()).mode {
             Mode::Transactions(options) => options,
             other => panic!("another mode: {other:?}"),
@@ -174,8 +177,9 @@ async fn transactions_are_compared_with_a_non_transactional_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_accepts_every_record_once() {
-    let options = |more: &str| {
-        let line = format!("millrace-bench queue --embedded --consumers 3 --count 200 {more}");
+    let options = |extra_args: &str| {
+        let line =
+            format!("millrace-bench queue --embedded --consumers 3 --count 200 {extra_args}");
         match Options::parse_from(line.split_ascii_whitespace()).mode {
             Mode::Queue(options) => options,
             other => panic!("another mode: {other:?}"),

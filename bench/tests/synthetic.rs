@@ -13,7 +13,7 @@ use clap::Parser;
 use millrace_bench::flow::Flow;
 use millrace_bench::measure::ClientResults;
 use millrace_bench::options::{Load, Mode, Options, Stall};
-use millrace_bench::pace::{ScheduledBatch, Supply};
+use millrace_bench::pace::{BatchSupply, ScheduledBatch};
 use millrace_bench::produce;
 use millrace_bench::shape::Shapes;
 use millrace_bench::sink::{self, Delays};
@@ -31,8 +31,8 @@ const QUANTILES: [f64; 7] = [0.0, 0.5, 0.9, 0.99, 0.999, 0.9999, 1.0];
 const MILLI: Duration = Duration::from_millis(1);
 
 fn load(line: &str) -> Load {
-    let words = std::iter::once("millrace-bench").chain(line.split_ascii_whitespace());
-    match Options::parse_from(words).mode {
+    let arguments = std::iter::once("millrace-bench").chain(line.split_ascii_whitespace());
+    match Options::parse_from(arguments).mode {
         Mode::Produce(load) => load,
         other => panic!("not produce: {other:?}"),
     }
@@ -40,33 +40,33 @@ fn load(line: &str) -> Load {
 
 /// A server that processes batches sequentially in constant time, except during a stall.
 struct Server {
-    each: Duration,
+    per_batch: Duration,
     stall: Option<Stall>,
-    free: Duration,
+    free_at: Duration,
 }
 
 impl Server {
-    fn new(each: Duration, stall: Option<Stall>) -> Self {
+    fn new(per_batch: Duration, stall: Option<Stall>) -> Self {
         Self {
-            each,
+            per_batch,
             stall,
-            free: Duration::ZERO,
+            free_at: Duration::ZERO,
         }
     }
 
     /// Returns the response time of a batch that arrives now.
     fn response_time(&mut self, now: Duration) -> Duration {
-        let mut begin = now.max(self.free);
-        let mut done = begin + self.each;
+        let mut begin = now.max(self.free_at);
+        let mut done = begin + self.per_batch;
         if let Some(Stall { after, length }) = self.stall {
             if begin >= after {
                 begin = begin.max(after + length);
-                done = begin + self.each;
+                done = begin + self.per_batch;
             } else if done > after {
                 done += length; // the stall caught it half way
             }
         }
-        self.free = done;
+        self.free_at = done;
         done
     }
 }
@@ -76,24 +76,24 @@ impl Server {
 fn measured(load: &Load, mut server: Server) -> ClientResults {
     let window = Window::new(load);
     let shapes = Arc::new(Shapes::new(load, 1));
-    let mut supply = Supply::new(load, window, shapes, 0);
+    let mut supply = BatchSupply::new(load, window, shapes, 0);
     let mut flow = Flow::new(window, load.in_flight(), 1);
     let mut responses = VecDeque::new();
     let mut now = Duration::ZERO;
     let open_loop = supply.is_open_loop();
-    let mut coming: Option<ScheduledBatch> = None;
-    let mut over = false;
+    let mut next_batch: Option<ScheduledBatch> = None;
+    let mut is_done = false;
     loop {
         while responses.front().is_some_and(|at| *at <= now) {
             responses.pop_front();
             flow.handle_response(0, now, ErrorCode::None).unwrap();
         }
         loop {
-            if coming.is_none() && !over && (open_loop || flow.has_room()) {
-                coming = supply.next_at(now);
-                over = coming.is_none();
+            if next_batch.is_none() && !is_done && (open_loop || flow.has_room()) {
+                next_batch = supply.next_at(now);
+                is_done = next_batch.is_none();
             }
-            match coming.take_if(|batch| batch.ready <= now) {
+            match next_batch.take_if(|batch| batch.ready_at <= now) {
                 Some(batch) => flow.offer(batch),
                 None => break,
             }
@@ -104,7 +104,7 @@ fn measured(load: &Load, mut server: Server) -> ClientResults {
         while flow.send_next().is_some() {
             responses.push_back(server.response_time(now));
         }
-        let events = coming.map(|batch| batch.ready).into_iter();
+        let events = next_batch.map(|batch| batch.ready_at).into_iter();
         match events.chain(responses.front().copied()).min() {
             Some(at) => now = at,
             None => return flow.into_results(),
@@ -113,12 +113,12 @@ fn measured(load: &Load, mut server: Server) -> ClientResults {
 }
 
 /// Computes the true latencies of an open-loop client from the schedule alone.
-fn truth(line: &Load, mut server: Server) -> Vec<Duration> {
+fn true_latencies(line: &Load, mut server: Server) -> Vec<Duration> {
     let rate = u64::from(line.rate().unwrap().get());
     let due = |number: u64| Duration::from_nanos(number * 1_000_000_000 / rate);
     let end = line.warm_up() + line.duration();
-    let all = (0..).map(due).take_while(|due| *due < end);
-    let mut latencies: Vec<Duration> = all
+    let schedule = (0..).map(due).take_while(|due| *due < end);
+    let mut latencies: Vec<Duration> = schedule
         .map(|due| (due, server.response_time(due) - due))
         .filter(|(due, _)| *due >= line.warm_up())
         .map(|(_, latency)| latency)
@@ -133,20 +133,20 @@ fn quantile(sorted: &[Duration], quantile: f64) -> Duration {
 }
 
 /// Asserts that each quantile matches the true value.
-fn reproduces(results: &ClientResults, truth: &[Duration]) {
+fn assert_quantiles(results: &ClientResults, expected_latencies: &[Duration]) {
     let latencies = &results.acked.latencies;
-    assert_eq!(latencies.count(), truth.len() as u64);
+    assert_eq!(latencies.count(), expected_latencies.len() as u64);
     assert_eq!(
         latencies.max(),
-        *truth.last().unwrap(),
+        *expected_latencies.last().unwrap(),
         "the maximum is exact"
     );
     for at in QUANTILES {
-        let (found, expected) = (latencies.quantile(at), quantile(truth, at));
+        let (actual, expected) = (latencies.quantile(at), quantile(expected_latencies, at));
         let allowed = expected.mul_f64(PRECISION) + SCHEDULING + Duration::from_nanos(1);
         assert!(
-            found.abs_diff(expected) <= allowed,
-            "at {at}: {found:?} is not {expected:?}"
+            actual.abs_diff(expected) <= allowed,
+            "at {at}: {actual:?} is not {expected:?}"
         );
     }
 }
@@ -163,7 +163,7 @@ fn a_constant_delay_is_reproduced() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, None);
     let results = measured(&load, server());
-    reproduces(&results, &truth(&load, server()));
+    assert_quantiles(&results, &true_latencies(&load, server()));
     assert_eq!(results.acked.latencies.quantile(0.5).as_micros(), 500);
     assert_eq!(results.acked.records, 10_000);
 }
@@ -173,7 +173,7 @@ fn an_open_loop_measures_a_one_second_stall() {
     let load = load(OPEN);
     let server = || Server::new(MILLI / 2, STALL);
     let results = measured(&load, server());
-    reproduces(&results, &truth(&load, server()));
+    assert_quantiles(&results, &true_latencies(&load, server()));
     // A thousand batches were due during the stall, and a thousand while the server catches up.
     let p95 = results.acked.latencies.quantile(0.95);
     assert!(p95 > 400 * MILLI, "{p95:?}");
@@ -182,9 +182,12 @@ fn an_open_loop_measures_a_one_second_stall() {
 
 #[test]
 fn latency_includes_the_wait_for_an_in_flight_slot() {
-    let one = load(&OPEN.replace("--in-flight 16", "--in-flight 1"));
+    let serial_load = load(&OPEN.replace("--in-flight 16", "--in-flight 1"));
     let server = || Server::new(MILLI / 2, STALL);
-    reproduces(&measured(&one, server()), &truth(&one, server()));
+    assert_quantiles(
+        &measured(&serial_load, server()),
+        &true_latencies(&serial_load, server()),
+    );
 }
 
 #[test]
@@ -192,17 +195,17 @@ fn a_closed_loop_underreports_a_stall() {
     let open = load(OPEN);
     let closed = load("produce --duration 10s --warm-up 1s");
     let server = || Server::new(MILLI / 2, STALL);
-    let expected = truth(&open, server());
+    let expected = true_latencies(&open, server());
     let results = measured(&closed, server());
     for at in [0.9, 0.95, 0.99, 0.999] {
-        let (found, expected) = (
+        let (actual, expected) = (
             results.acked.latencies.quantile(at),
             quantile(&expected, at),
         );
         if expected > MILLI {
             assert!(
-                found * 100 < expected,
-                "at {at}: {found:?} for {expected:?}"
+                actual * 100 < expected,
+                "at {at}: {actual:?} for {expected:?}"
             );
         }
     }
@@ -224,7 +227,7 @@ fn lingering_records_are_measured_from_their_scheduled_time() {
     let latencies = &results.acked.latencies;
     assert_eq!(latencies.count(), 10_000, "each of them");
     // Five records are due in four milliseconds: the first waits for all of them, the last for none.
-    let expected: Vec<Duration> = (1..=5).map(|more| more * MILLI).collect();
+    let expected: Vec<Duration> = (1..=5).map(|millis| millis * MILLI).collect();
     for (index, at) in [0.1, 0.3, 0.5, 0.7, 0.9].into_iter().enumerate() {
         let off = latencies.quantile(at).abs_diff(expected[index]);
         assert!(
@@ -239,7 +242,7 @@ fn overload_reports_the_achieved_rate_and_a_growing_queue() {
     let load = load("produce --rate 4000 --duration 10s --warm-up 0s --in-flight 16");
     let server = || Server::new(MILLI / 2, None);
     let results = measured(&load, server());
-    reproduces(&results, &truth(&load, server()));
+    assert_quantiles(&results, &true_latencies(&load, server()));
     // At twice the capacity, the last batch is due at 10 s and acknowledged at 20 s.
     let wall = Window::new(&load).wall(results.acked.until).as_secs_f64();
     assert!(
@@ -257,7 +260,7 @@ async fn over_a_socket(line: &str) -> ClientResults {
         length: 1000 * MILLI,
     };
     let delays = Delays {
-        each: MILLI,
+        per_batch: MILLI,
         stall: Some(stall),
     };
     let serving = tokio::spawn(sink::serve(listener, delays));

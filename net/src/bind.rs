@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// after its process exits, and the ring holds its sockets until then (5 to 10 ms after a
 /// `kill -9`).
 const BIND_TIMEOUT: Duration = Duration::from_millis(500);
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 
 /// An error from binding a port.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ pub(crate) struct Bound<S> {
 
 /// Binds `0.0.0.0` as a dual-stack socket, and any other address as given. Falls back to IPv4 only
 /// if IPv6 is unavailable or another process uses the IPv6 port.
-pub(crate) fn bind_widely<S>(
+pub(crate) fn bind_dual_stack<S>(
     addr: SocketAddr,
     bind: impl Fn(SocketAddr) -> io::Result<S>,
     local_addr: impl Fn(&S) -> io::Result<SocketAddr>,
@@ -95,8 +95,8 @@ pub(crate) fn bind_widely<S>(
     if addr.ip() != IpAddr::V4(Ipv4Addr::UNSPECIFIED) {
         return bind_exactly(addr, bind, local_addr);
     }
-    let every = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
-    let rejected = match bind_exactly(every, &bind, &local_addr) {
+    let wildcard = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
+    let rejected = match bind_exactly(wildcard, &bind, &local_addr) {
         Ok(bound) => {
             let advertised = SocketAddr::new(addr.ip(), bound.to.port());
             return Ok(Bound {
@@ -150,7 +150,7 @@ pub fn retry_bind<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
             Err(error)
                 if error.kind() == io::ErrorKind::AddrInUse && started.elapsed() < BIND_TIMEOUT =>
             {
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(RETRY_BACKOFF);
             }
             outcome => return outcome,
         }
@@ -162,7 +162,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
 
-    const EVERY: &str = "0.0.0.0:0";
+    const WILDCARD: &str = "0.0.0.0:0";
 
     fn bind(addr: SocketAddr) -> io::Result<SocketAddr> {
         Ok(addr)
@@ -170,12 +170,12 @@ mod tests {
 
     #[test]
     fn the_wildcard_address_binds_both_families_and_is_reported_as_requested() {
-        let bound = bind_widely(EVERY.parse().unwrap(), bind, |addr| Ok(*addr)).unwrap();
+        let bound = bind_dual_stack(WILDCARD.parse().unwrap(), bind, |addr| Ok(*addr)).unwrap();
         assert_eq!(bound.to.to_string(), "[::]:0");
-        assert_eq!(bound.advertised.to_string(), EVERY);
-        let one = "127.0.0.1:7".parse().unwrap();
-        let bound = bind_widely(one, bind, |addr| Ok(*addr)).unwrap();
-        assert_eq!((bound.to, bound.advertised), (one, one));
+        assert_eq!(bound.advertised.to_string(), WILDCARD);
+        let loopback = "127.0.0.1:7".parse().unwrap();
+        let bound = bind_dual_stack(loopback, bind, |addr| Ok(*addr)).unwrap();
+        assert_eq!((bound.to, bound.advertised), (loopback, loopback));
     }
 
     #[test]
@@ -184,9 +184,9 @@ mod tests {
             SocketAddr::V4(_) => Ok(addr),
             SocketAddr::V6(_) => Err(io::Error::from_raw_os_error(libc::EAFNOSUPPORT)),
         };
-        let every = EVERY.parse().unwrap();
-        let bound = bind_widely(every, only_v4, |addr| Ok(*addr)).unwrap();
-        assert_eq!((bound.to, bound.advertised), (every, every));
+        let wildcard = WILDCARD.parse().unwrap();
+        let bound = bind_dual_stack(wildcard, only_v4, |addr| Ok(*addr)).unwrap();
+        assert_eq!((bound.to, bound.advertised), (wildcard, wildcard));
     }
 
     #[test]

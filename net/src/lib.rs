@@ -43,6 +43,7 @@ pub use steering::{
     initial_cid_for_first_shard,
 };
 pub use tcp::{
-    Room, Rope, TcpAcceptor, TcpConnection, TcpGroup, TcpSocket, TlsLayer, bind_tcp_group, fuzz,
+    ReadBuffer, Rope, TcpAcceptor, TcpConnection, TcpGroup, TcpSocket, TlsLayer, bind_tcp_group,
+    fuzz,
 };
-pub use tls::{PeerFiles, PeerIdentity, ServerIdentity, proven_peer};
+pub use tls::{PeerFiles, PeerIdentity, ServerIdentity, authenticated_peer};

@@ -132,7 +132,7 @@ impl TaskWatch {
     /// and after the call.
     #[must_use]
     pub fn current_activity(&self) -> TaskActivity {
-        self.shown().into()
+        self.activity().into()
     }
 
     /// Counts a stall detected by the watchdog.
@@ -151,16 +151,16 @@ impl TaskWatch {
         self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, shown: EncodedActivity) {
-        self.work.store(shown.work, Relaxed);
-        self.partition.store(shown.partition, Relaxed);
-        if shown.partition != NO_PARTITION {
-            self.topic[0].store(shown.topic[0], Relaxed);
-            self.topic[1].store(shown.topic[1], Relaxed);
+    fn set(&self, activity: EncodedActivity) {
+        self.work.store(activity.work, Relaxed);
+        self.partition.store(activity.partition, Relaxed);
+        if activity.partition != NO_PARTITION {
+            self.topic[0].store(activity.topic[0], Relaxed);
+            self.topic[1].store(activity.topic[1], Relaxed);
         }
     }
 
-    fn shown(&self) -> EncodedActivity {
+    fn activity(&self) -> EncodedActivity {
         EncodedActivity {
             work: self.work.load(Relaxed),
             partition: self.partition.load(Relaxed),
@@ -168,22 +168,22 @@ impl TaskWatch {
         }
     }
 
-    fn enter(&self, shown: EncodedActivity) -> SavedActivity {
+    fn enter(&self, activity: EncodedActivity) -> SavedActivity {
         let turn = self.turn.load(Relaxed);
         if turn % 2 == 1 {
-            let outer = self.shown();
-            self.set(shown);
-            return SavedActivity::Inside(outer);
+            let outer = self.activity();
+            self.set(activity);
+            return SavedActivity::Nested(outer);
         }
-        self.set(shown);
+        self.set(activity);
         self.turn.store(turn + 1, Release);
-        SavedActivity::First(turn + 2)
+        SavedActivity::TopLevel(turn + 2)
     }
 
     fn leave(&self, entered: SavedActivity) {
         match entered {
-            SavedActivity::First(next) => self.turn.store(next, Release),
-            SavedActivity::Inside(outer) => self.set(outer),
+            SavedActivity::TopLevel(next) => self.turn.store(next, Release),
+            SavedActivity::Nested(outer) => self.set(outer),
         }
     }
 }
@@ -191,9 +191,9 @@ impl TaskWatch {
 /// The state to restore when a poll ends.
 enum SavedActivity {
     /// A top-level poll, with the turn to store afterwards.
-    First(u64),
+    TopLevel(u64),
     /// A nested poll, with the outer task's activity.
-    Inside(EncodedActivity),
+    Nested(EncodedActivity),
 }
 
 /// [`TaskActivity`] in the form that the task watch stores.
@@ -221,17 +221,17 @@ impl From<TaskActivity> for EncodedActivity {
 }
 
 impl From<EncodedActivity> for TaskActivity {
-    fn from(shown: EncodedActivity) -> Self {
-        let log = (shown.partition != NO_PARTITION).then(|| {
+    fn from(encoded: EncodedActivity) -> Self {
+        let log = (encoded.partition != NO_PARTITION).then(|| {
             let mut topic = [0; 16];
-            topic[..8].copy_from_slice(&shown.topic[0].to_le_bytes());
-            topic[8..].copy_from_slice(&shown.topic[1].to_le_bytes());
+            topic[..8].copy_from_slice(&encoded.topic[0].to_le_bytes());
+            topic[8..].copy_from_slice(&encoded.topic[1].to_le_bytes());
             LogId {
                 topic: TopicId(topic),
-                partition: PartitionId(shown.partition),
+                partition: PartitionId(encoded.partition),
             }
         });
-        let work = Work::ALL[usize::from(shown.work)];
+        let work = Work::ALL[usize::from(encoded.work)];
         Self { work, log }
     }
 }
@@ -250,7 +250,7 @@ pub fn install(task_watch: Arc<TaskWatch>) {
 pub fn named<F: Future>(activity: impl Into<TaskActivity>, task: F) -> Named<F> {
     Named {
         task_watch: TASK_WATCH.with_borrow(Option::clone),
-        shown: EncodedActivity::from(activity.into()),
+        activity: EncodedActivity::from(activity.into()),
         task,
     }
 }
@@ -260,7 +260,7 @@ pub fn named<F: Future>(activity: impl Into<TaskActivity>, task: F) -> Named<F> 
 #[must_use = "a future does nothing unless it is polled"]
 pub struct Named<F> {
     task_watch: Option<Arc<TaskWatch>>,
-    shown: EncodedActivity,
+    activity: EncodedActivity,
     task: F,
 }
 
@@ -270,18 +270,18 @@ impl<F: Future> Future for Named<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         // SAFETY: `task` is structurally pinned: nothing moves it out, there is no `Drop` impl, and
         // `Named` is `Unpin` only if `task` is. The other fields are never pinned.
-        let (task_watch, shown, task) = unsafe {
+        let (task_watch, activity, task) = unsafe {
             let this = self.get_unchecked_mut();
             (
                 &this.task_watch,
-                this.shown,
+                this.activity,
                 Pin::new_unchecked(&mut this.task),
             )
         };
         let Some(task_watch) = task_watch else {
             return task.poll(cx);
         };
-        let entered = task_watch.enter(shown);
+        let entered = task_watch.enter(activity);
         let outcome = task.poll(cx);
         task_watch.leave(entered);
         outcome
@@ -302,12 +302,12 @@ mod tests {
     fn the_task_watch_names_a_task_only_while_it_runs() {
         let task_watch = Arc::new(TaskWatch::default());
         install(Arc::clone(&task_watch));
-        let seen = Arc::clone(&task_watch);
+        let observer = Arc::clone(&task_watch);
         let task = named(Work::Produce.on(LOG), async move {
-            assert_eq!(seen.turn(), 1);
-            assert_eq!(seen.current_activity(), Work::Produce.on(LOG));
+            assert_eq!(observer.turn(), 1);
+            assert_eq!(observer.current_activity(), Work::Produce.on(LOG));
             yield_now().await;
-            assert_eq!(seen.turn(), 3, "another poll is another turn");
+            assert_eq!(observer.turn(), 3, "another poll is another turn");
         });
         block_on(task);
         assert_eq!(task_watch.turn(), 4);
@@ -317,14 +317,14 @@ mod tests {
     fn a_nested_task_reports_its_own_name() {
         let task_watch = Arc::new(TaskWatch::default());
         install(Arc::clone(&task_watch));
-        let seen = Arc::clone(&task_watch);
+        let observer = Arc::clone(&task_watch);
         block_on(named(Work::Foreground, async {
             named(Work::WriteLog.on(LOG), async {
-                assert_eq!(seen.current_activity(), Work::WriteLog.on(LOG));
+                assert_eq!(observer.current_activity(), Work::WriteLog.on(LOG));
             })
             .await;
-            assert_eq!(seen.current_activity(), Work::Foreground.into());
-            assert_eq!(seen.turn(), 1, "it is one turn");
+            assert_eq!(observer.current_activity(), Work::Foreground.into());
+            assert_eq!(observer.turn(), 1, "it is one turn");
         }));
         assert_eq!(task_watch.turn(), 2);
     }

@@ -72,14 +72,14 @@ impl Clocks {
 pub(crate) fn enable(socket: &impl AsRawFd) {
     // The reference must precede the first packet.
     Clocks::reference();
-    let on = 1_i32;
+    let enabled = 1_i32;
     // SAFETY: the option's value is an int of four bytes, which lives until the call returns.
     let result = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
             libc::SOL_SOCKET,
             libc::SO_TIMESTAMPNS,
-            (&raw const on).cast(),
+            (&raw const enabled).cast(),
             4,
         )
     };

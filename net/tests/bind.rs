@@ -45,8 +45,8 @@ fn a_port_of_another_group_is_in_use() {
 
 #[test]
 fn a_port_of_another_program_is_in_use() {
-    let taken = UdpSocket::bind(loopback(0)).unwrap();
-    let addr = taken.local_addr().unwrap();
+    let occupied = UdpSocket::bind(loopback(0)).unwrap();
+    let addr = occupied.local_addr().unwrap();
     let error = bind_group(addr, shards(1), &SocketOptions::default()).unwrap_err();
     assert!(matches!(error, BindError::InUse { .. }), "{error:?}");
 }

@@ -12,8 +12,8 @@ fn the_certificate_is_generated_once() {
     let first = ServerIdentity::in_data_dir(dir.path()).unwrap();
     let key = fs::metadata(dir.path().join("tls/key.pem")).unwrap();
     assert_eq!(key.permissions().mode() & 0o777, 0o600);
-    let again = ServerIdentity::in_data_dir(dir.path()).unwrap();
-    assert_eq!(first.fingerprint(), again.fingerprint());
+    let reloaded = ServerIdentity::in_data_dir(dir.path()).unwrap();
+    assert_eq!(first.fingerprint(), reloaded.fingerprint());
     assert_eq!(first.fingerprint().to_string().len(), 64);
     let other = tempfile::tempdir().unwrap();
     let other = ServerIdentity::in_data_dir(other.path()).unwrap();
@@ -36,9 +36,9 @@ fn configured_certificate_files_are_used() {
         dir.path().join("tls/cert.pem"),
         dir.path().join("tls/key.pem"),
     );
-    let own = ServerIdentity::from_files(&cert, &key).unwrap();
-    assert_eq!(own.fingerprint(), created.fingerprint());
-    assert_eq!(own.certificate(), cert);
+    let identity = ServerIdentity::from_files(&cert, &key).unwrap();
+    assert_eq!(identity.fingerprint(), created.fingerprint());
+    assert_eq!(identity.certificate(), cert);
 }
 
 #[test]
@@ -47,7 +47,9 @@ fn an_incomplete_key_pair_is_not_replaced() {
     ServerIdentity::in_data_dir(dir.path()).unwrap();
     fs::remove_file(dir.path().join("tls/key.pem")).unwrap();
     let error = ServerIdentity::in_data_dir(dir.path()).unwrap_err();
-    assert!(matches!(&error, TlsError::Half { missing, .. } if missing.ends_with("key.pem")));
+    assert!(
+        matches!(&error, TlsError::IncompletePair { missing, .. } if missing.ends_with("key.pem"))
+    );
 }
 
 #[test]
@@ -60,9 +62,9 @@ fn bad_files_are_reported() {
         dir.path().join("tls/cert.pem"),
         dir.path().join("tls/key.pem"),
     );
-    let nonsense = dir.path().join("nonsense.pem");
+    let invalid = dir.path().join("nonsense.pem");
     fs::write(
-        &nonsense,
+        &invalid,
         "-----BEGIN CERTIFICATE-----\n!!\n-----END CERTIFICATE-----\n",
     )
     .unwrap();
@@ -73,16 +75,16 @@ fn bad_files_are_reported() {
     let cases = [
         (&missing, &key, "missing.pem"),
         (&cert, &missing, "missing.pem"),
-        (&nonsense, &key, "nonsense.pem"),
+        (&invalid, &key, "nonsense.pem"),
         (&empty, &key, "empty.pem"),
         (&cert, &cert, "cert.pem"),
         (&cert, &other_key, "cert.pem"),
     ];
-    for (cert, key, named) in cases {
+    for (cert, key, expected) in cases {
         let error = ServerIdentity::from_files(cert, key)
             .unwrap_err()
             .to_string();
-        assert!(error.contains(named), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -104,8 +106,8 @@ fn files_are_read_in_common_encodings() {
     for encode in [&wide as &dyn Fn(&str) -> Vec<u8>, &marked] {
         let cert = save("cert.pem", encode(&read("cert.pem")));
         let key = save("key.pem", encode(&read("key.pem")));
-        let own = ServerIdentity::from_files(&cert, &key).unwrap();
-        assert_eq!(own.fingerprint(), created.fingerprint());
+        let identity = ServerIdentity::from_files(&cert, &key).unwrap();
+        assert_eq!(identity.fingerprint(), created.fingerprint());
     }
 }
 

@@ -12,7 +12,7 @@ use support::{Broker, ClientExecutor};
 
 const BYTES: usize = 100_000_000;
 const CHUNK: usize = 1 << 20;
-const LONGEST: u16 = millrace_wire::MAX_DATAGRAM_LEN;
+const MAX_MTU: u16 = millrace_wire::MAX_DATAGRAM_LEN;
 /// The precision of MTU discovery, in bytes.
 const SEARCH_STEP: u16 = 20;
 
@@ -48,7 +48,7 @@ fn a_hundred_megabytes_are_echoed_unchanged() {
     assert_eq!(received, sent);
     assert_eq!(received.len, BYTES as u64);
     assert!(
-        (LONGEST - SEARCH_STEP..=LONGEST).contains(&packet),
+        (MAX_MTU - SEARCH_STEP..=MAX_MTU).contains(&packet),
         "loopback carries the longest packets, and {packet} bytes were found"
     );
 }
@@ -78,7 +78,7 @@ fn mtu_discovery_is_off_within_a_host() {
     let addr = broker.addr();
     let trust = broker.trust();
     let (packet, received) = ClientExecutor::run(move || async move {
-        let transport = TransportLimits::client().to_quinn_towards(addr.ip());
+        let transport = TransportLimits::client().to_quinn_for(addr.ip());
         let mut config = support::client_config(&trust);
         config.transport_config(Arc::new(transport));
         let connecting = support::client(&trust).connect_with(config, addr, SERVER_NAME);
@@ -89,9 +89,9 @@ fn mtu_discovery_is_off_within_a_host() {
         let stats = connection.stats();
         (stats.path.current_mtu, stats.udp_rx.bytes)
     });
-    assert_eq!(packet, LONGEST);
+    assert_eq!(packet, MAX_MTU);
     assert!(
-        received < u64::from(LONGEST),
+        received < u64::from(MAX_MTU),
         "the broker sent {received} bytes, which are more than answers"
     );
 }

@@ -17,7 +17,7 @@ struct Server {
     shard: Option<Running<()>>,
 }
 
-const LONG: usize = 4 << 20;
+const LARGE_BODY_LEN: usize = 4 << 20;
 
 async fn pages(
     HttpRequest {
@@ -36,7 +36,7 @@ async fn pages(
         }
         "/accept" => Reply::text(StatusCode::OK, format!("takes {accept}\n")),
         "/query" => Reply::text(StatusCode::OK, format!("asked for {query}\n")),
-        "/long" => Reply::text(StatusCode::OK, vec![b'x'; LONG]),
+        "/long" => Reply::text(StatusCode::OK, vec![b'x'; LARGE_BODY_LEN]),
         "/change/echo" => Reply::text(StatusCode::OK, body).with("x-length", "told"),
         "/stream" => {
             let pieces = futures_lite::stream::unfold(0, |number| async move {
@@ -49,9 +49,9 @@ async fn pages(
     }
 }
 
-fn changing() -> HttpLimits {
+fn mutable_limits() -> HttpLimits {
     HttpLimits {
-        changing: &["/change/"],
+        mutable_paths: &["/change/"],
         body_timeout: Duration::from_millis(200),
         ..HttpLimits::default()
     }
@@ -120,7 +120,7 @@ fn pages_are_served() {
         "{response}"
     );
     let response = server.call("GET /long HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
-    assert!(response.len() > LONG);
+    assert!(response.len() > LARGE_BODY_LEN);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn unsupported_requests_are_rejected() {
 
 #[test]
 fn request_bodies_are_limited_by_path_and_length() {
-    let server = Server::start(changing());
+    let server = Server::start(mutable_limits());
     let post = |path: &str, len: usize, body: &str| {
         let head = format!("host: a\r\nconnection: close\r\ncontent-length: {len}\r\n\r\n");
         server.call(&format!("POST {path} HTTP/1.1\r\n{head}{body}"))
@@ -215,14 +215,14 @@ fn bad_requests_are_rejected() {
             "{request:?}: {response}"
         );
     }
-    let long = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(20_000));
-    let response = server.call(&long);
+    let long_header = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(20_000));
+    let response = server.call(&long_header);
     assert!(
         response.is_empty() || response.starts_with("HTTP/1.1 431 "),
         "{response}"
     );
-    let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
-    let response = server.call(&many);
+    let many_headers = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
+    let response = server.call(&many_headers);
     assert!(
         response.is_empty() || response.starts_with("HTTP/1.1 431 "),
         "{response}"
@@ -240,7 +240,7 @@ fn a_slow_request_times_out() {
     });
     let mut stream = server.connect();
     let mut reader = stream.try_clone().unwrap();
-    let dribbling = std::thread::spawn(move || {
+    let slow_client = std::thread::spawn(move || {
         for byte in b"GET /metrics HTTP/1.1\r\nhost: "
             .iter()
             .chain(std::iter::repeat(&b'x'))
@@ -253,7 +253,7 @@ fn a_slow_request_times_out() {
     });
     let response = read_all(&mut reader);
     assert!(!response.contains("200 OK"), "{response}");
-    dribbling.join().unwrap();
+    slow_client.join().unwrap();
 }
 
 #[test]
@@ -294,17 +294,17 @@ fn only_probes_are_served_over_the_connection_limit() {
         head_timeout: Duration::from_secs(600),
         ..HttpLimits::default()
     });
-    let mut held: Vec<_> = (0..100).map(|_| server.connect()).collect();
+    let mut connections: Vec<_> = (0..100).map(|_| server.connect()).collect();
     let probe = server.call("HEAD /long HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(probe.starts_with("HTTP/1.1 200 "), "{probe}");
     assert_eq!(
-        held[2].read(&mut [0]).unwrap(),
+        connections[2].read(&mut [0]).unwrap(),
         0,
         "the oldest one is closed"
     );
     let response = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n");
     assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-    drop(held);
+    drop(connections);
     eventually_within(support::TIMEOUT, "a free slot", || {
         let response = server.call("GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
         response.contains("200 OK")

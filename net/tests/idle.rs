@@ -12,7 +12,7 @@ use support::{Broker, BrokerOptions, ClientExecutor};
 const WATCH: Duration = Duration::from_secs(2);
 
 /// The time that new endpoints need to become idle.
-const START: Duration = Duration::from_millis(200);
+const STARTUP_TIME: Duration = Duration::from_millis(200);
 
 #[test]
 fn an_endpoint_without_clients_is_never_woken() {
@@ -21,9 +21,9 @@ fn an_endpoint_without_clients_is_never_woken() {
         spin: Duration::from_micros(50),
         ..BrokerOptions::default()
     };
-    let broker = Broker::with(options);
+    let broker = Broker::with_options(options);
     // A new socket counts as active and is busy-polled briefly.
-    std::thread::sleep(START);
+    std::thread::sleep(STARTUP_TIME);
     let before = [broker.counts(0), broker.counts(1)];
     std::thread::sleep(WATCH);
     let after = [broker.counts(0), broker.counts(1)];
@@ -36,7 +36,7 @@ fn an_endpoint_without_clients_is_never_woken() {
 
 #[test]
 fn an_idle_connection_costs_no_more_than_its_packets() {
-    let broker = Broker::with(BrokerOptions {
+    let broker = Broker::with_options(BrokerOptions {
         spin: Duration::from_micros(50),
         ..BrokerOptions::default()
     });

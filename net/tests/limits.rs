@@ -13,7 +13,7 @@ use support::{Broker, BrokerOptions, ClientExecutor};
 const LIMIT: usize = 4;
 
 fn broker(limits: ConnectionLimits) -> Broker {
-    Broker::with(BrokerOptions {
+    Broker::with_options(BrokerOptions {
         limits,
         ..BrokerOptions::default()
     })
@@ -29,15 +29,15 @@ fn a_connection_over_the_limit_gets_the_reason() {
     let (addr, trust) = (broker.addr(), broker.trust());
     let error = ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
-        let mut held = Vec::new();
+        let mut connections = Vec::new();
         for _ in 0..LIMIT {
-            held.push(endpoint.connect(addr, SERVER_NAME).unwrap().await.unwrap());
+            connections.push(endpoint.connect(addr, SERVER_NAME).unwrap().await.unwrap());
         }
         let error = match endpoint.connect(addr, SERVER_NAME).unwrap().await {
             Ok(connection) => connection.closed().await,
             Err(error) => error,
         };
-        for connection in &held {
+        for connection in &connections {
             assert_eq!(
                 support::echo_once(connection, b"still here").await,
                 b"still here"
@@ -122,7 +122,7 @@ fn idle_connections_end() {
         idle_timeout,
         ..TransportLimits::broker()
     };
-    let broker = Broker::with(BrokerOptions {
+    let broker = Broker::with_options(BrokerOptions {
         transport,
         ..BrokerOptions::default()
     });

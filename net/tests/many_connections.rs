@@ -40,10 +40,10 @@ fn a_thousand_connections_are_served() {
         peak
     });
     // Both sides are in this process, so one broker's share is less than this.
-    let each = (peak - before) / CONNECTIONS;
+    let per_connection = (peak - before) / CONNECTIONS;
     assert!(
-        each < 256 << 10,
-        "{each} bytes resident for each connection"
+        per_connection < 256 << 10,
+        "{per_connection} bytes resident for each connection"
     );
     for shard in 0..usize::from(SHARDS) {
         assert_eq!(

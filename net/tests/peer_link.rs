@@ -143,16 +143,16 @@ impl Link {
     }
 
     fn open(&mut self) -> StreamId {
-        let stream = self.until(|it| it.follower.quic().streams().open(Dir::Bi));
+        let stream = self.run_until(|it| it.follower.quic().streams().open(Dir::Bi));
         self.follower
             .quic()
             .send_stream(stream)
             .write(&[0])
             .unwrap();
-        self.until(|it| it.leader.quic().streams().accept(Dir::Bi))
+        self.run_until(|it| it.leader.quic().streams().accept(Dir::Bi))
     }
 
-    fn until<T>(&mut self, result: impl Fn(&mut Self) -> Option<T>) -> T {
+    fn run_until<T>(&mut self, result: impl Fn(&mut Self) -> Option<T>) -> T {
         loop {
             if let Some(result) = result(self) {
                 return result;
@@ -164,20 +164,20 @@ impl Link {
     fn step(&mut self) {
         self.now += STEP;
         let now = self.now;
-        let mut carry = |from: &mut Host, to: &mut Host| {
+        let mut transfer = |from: &mut Host, to: &mut Host| {
             from.receive(now);
             while let Some(packet) = from.transmit(now) {
                 let is_full = from.busy_until > now + MAX_QUEUEING;
                 if packet.len() <= MTU && !is_full && self.random.f64() >= self.loss {
                     from.busy_until =
                         from.busy_until.max(now) + BYTE_TIME * u32::try_from(packet.len()).unwrap();
-                    to.arriving
+                    to.incoming
                         .push_back((from.busy_until + self.delay, packet));
                 }
             }
         };
-        carry(&mut self.leader, &mut self.follower);
-        carry(&mut self.follower, &mut self.leader);
+        transfer(&mut self.leader, &mut self.follower);
+        transfer(&mut self.follower, &mut self.leader);
         assert!(!self.follower.quic().is_closed());
     }
 }
@@ -185,7 +185,7 @@ impl Link {
 struct Host {
     endpoint: Endpoint,
     connection: Option<(ConnectionHandle, Connection)>,
-    arriving: VecDeque<(Instant, BytesMut)>,
+    incoming: VecDeque<(Instant, BytesMut)>,
     /// The time at which the link will have sent all queued packets of this host.
     busy_until: Instant,
 }
@@ -195,7 +195,7 @@ impl Host {
         Self {
             endpoint: Endpoint::new(Arc::default(), server, true, Some([1; 32])),
             connection: None,
-            arriving: VecDeque::new(),
+            incoming: VecDeque::new(),
             busy_until: now,
         }
     }
@@ -205,8 +205,8 @@ impl Host {
     }
 
     fn receive(&mut self, now: Instant) {
-        while self.arriving.front().is_some_and(|(at, _)| *at <= now) {
-            let (packet, reply) = (self.arriving.pop_front().unwrap().1, &mut Vec::new());
+        while self.incoming.front().is_some_and(|(at, _)| *at <= now) {
+            let (packet, reply) = (self.incoming.pop_front().unwrap().1, &mut Vec::new());
             match self
                 .endpoint
                 .handle(now, ADDRESS, None, None, packet, reply)

@@ -11,10 +11,10 @@ use millrace_model::{BrokerId, ClusterId};
 use millrace_net::tls::{Password, PeerFault, TlsError};
 use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerFiles, PeerIdentity, ServerIdentity,
-    ShardEndpoint, SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
+    ShardEndpoint, SocketGroup, SocketOptions, TransportLimits, authenticated_peer, bind_group,
 };
 use millrace_runtime::{Class, spawn};
-use millrace_testkit::certificates::{CertificateAuthority, Files, Until};
+use millrace_testkit::certificates::{CertificateAuthority, Expiry, Files};
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, ConnectionError};
 
@@ -71,7 +71,7 @@ impl StubBroker {
             let accepting = endpoint.clone();
             let accept = spawn(Class::Foreground, async move {
                 while let Some(connection) = accepting.accept().await {
-                    sender.send(proven_peer(&connection)).unwrap();
+                    sender.send(authenticated_peer(&connection)).unwrap();
                     spawn(Class::Foreground, support::echo(connection.into())).detach();
                 }
             });
@@ -100,7 +100,7 @@ impl Drop for StubBroker {
 }
 
 /// Connects as this broker, expecting that name. Returns the peer's verified name or the error.
-fn call(
+fn connect(
     caller: &PeerIdentity,
     addr: SocketAddr,
     expected: PeerName,
@@ -116,15 +116,15 @@ fn call(
             .await?;
         // A rejected caller sees the error only when it sends data.
         let (mut send, mut receive) = connection.open_bi().await?;
-        let responded = async {
+        let exchange = async {
             send.write_all(b"hello").await.ok()?;
             send.finish().ok()?;
             receive.read_to_end(5).await.ok()
         };
-        match responded.await {
+        match exchange.await {
             Some(echo) => {
                 assert_eq!(echo, b"hello");
-                let proved = proven_peer(&connection.clone().into());
+                let proved = authenticated_peer(&connection.clone().into());
                 connection.close(0_u32.into(), b"");
                 endpoint.wait_idle().await;
                 Ok(proved)
@@ -136,16 +136,16 @@ fn call(
 
 fn fault(outcome: Result<Option<PeerName>, ConnectionError>) -> PeerFault {
     let error = outcome.unwrap_err();
-    PeerFault::of(&error).unwrap_or_else(|| panic!("not a fault of certificates: {error}"))
+    PeerFault::from_error(&error).unwrap_or_else(|| panic!("not a fault of certificates: {error}"))
 }
 
 #[test]
 fn two_brokers_authenticate_each_other() {
     let ca = CertificateAuthority::new("ours");
-    let called = StubBroker::start(identity(&ca, broker(2)).server().clone());
-    let proved = call(&identity(&ca, broker(1)), called.addr, broker(2)).unwrap();
+    let stub = StubBroker::start(identity(&ca, broker(2)).server().clone());
+    let proved = connect(&identity(&ca, broker(1)), stub.addr, broker(2)).unwrap();
     assert_eq!(proved, Some(broker(2)));
-    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
+    assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
 }
 
 #[test]
@@ -153,8 +153,8 @@ fn a_client_without_a_certificate_is_not_a_peer() {
     let ca = CertificateAuthority::new("ours");
     let files = ca.broker(broker(2));
     let server = PeerIdentity::from_files(paths(&files), broker(2)).unwrap();
-    let called = StubBroker::start(server.server().clone());
-    let (addr, trust) = (called.addr, ca.file());
+    let stub = StubBroker::start(server.server().clone());
+    let (addr, trust) = (stub.addr, ca.file());
     support::ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
         let connection = endpoint.connect(addr, "localhost").unwrap().await.unwrap();
@@ -162,116 +162,117 @@ fn a_client_without_a_certificate_is_not_a_peer() {
         connection.close(0_u32.into(), b"");
         endpoint.wait_idle().await;
     });
-    assert_eq!(called.callers.recv().unwrap(), None);
+    assert_eq!(stub.callers.recv().unwrap(), None);
 }
 
 #[test]
 fn a_broker_of_another_ca_is_rejected_by_both_sides() {
-    let (ours, theirs) = (
+    let (cluster_ca, foreign_ca) = (
         CertificateAuthority::new("ours"),
         CertificateAuthority::new("theirs"),
     );
-    let called = StubBroker::start(identity(&ours, broker(2)).server().clone());
+    let stub = StubBroker::start(identity(&cluster_ca, broker(2)).server().clone());
     // The caller does not trust the server.
-    let outcome = call(&identity(&theirs, broker(1)), called.addr, broker(2));
-    assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
+    let outcome = connect(&identity(&foreign_ca, broker(1)), stub.addr, broker(2));
+    assert_eq!(fault(outcome), PeerFault::UnknownCa);
     // The caller trusts both CAs, but the server does not trust the caller.
-    let mut files = theirs.broker(broker(1));
-    let both = [ours.file(), theirs.file()].map(|file| std::fs::read_to_string(file).unwrap());
+    let mut files = foreign_ca.broker(broker(1));
+    let ca_pems =
+        [cluster_ca.file(), foreign_ca.file()].map(|file| std::fs::read_to_string(file).unwrap());
     files.authority = files.certificate.with_file_name("both.pem");
-    std::fs::write(&files.authority, both.concat()).unwrap();
+    std::fs::write(&files.authority, ca_pems.concat()).unwrap();
     let caller = PeerIdentity::from_files(paths(&files), broker(1)).unwrap();
     const UNKNOWN_CA: u8 = 48;
-    let outcome = call(&caller, called.addr, broker(2));
+    let outcome = connect(&caller, stub.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::Rejected(UNKNOWN_CA));
-    assert!(called.callers.try_recv().is_err(), "nobody was let in");
+    assert!(stub.callers.try_recv().is_err(), "nobody was let in");
 }
 
 #[test]
 fn a_self_signed_broker_is_not_a_peer() {
     let ca = CertificateAuthority::new("ours");
-    let alone = tempfile::tempdir().unwrap();
-    let called = StubBroker::start(ServerIdentity::in_data_dir(alone.path()).unwrap());
-    let outcome = call(&identity(&ca, broker(1)), called.addr, broker(2));
-    assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
+    let standalone_dir = tempfile::tempdir().unwrap();
+    let stub = StubBroker::start(ServerIdentity::in_data_dir(standalone_dir.path()).unwrap());
+    let outcome = connect(&identity(&ca, broker(1)), stub.addr, broker(2));
+    assert_eq!(fault(outcome), PeerFault::UnknownCa);
 }
 
 #[test]
 fn a_peer_with_another_broker_or_cluster_id_is_rejected() {
     let ca = CertificateAuthority::new("ours");
-    let called = StubBroker::start(identity(&ca, broker(2)).server().clone());
+    let stub = StubBroker::start(identity(&ca, broker(2)).server().clone());
     let caller = identity(&ca, broker(1));
     let other_cluster = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(2)
     };
     for expected in [broker(3), other_cluster] {
-        let outcome = call(&caller, called.addr, expected);
-        assert_eq!(fault(outcome), PeerFault::AnotherBroker, "{expected}");
+        let outcome = connect(&caller, stub.addr, expected);
+        assert_eq!(fault(outcome), PeerFault::WrongBroker, "{expected}");
     }
 }
 
 #[test]
 fn a_caller_from_another_cluster_is_identified() {
     let ca = CertificateAuthority::new("signs for two");
-    let called = StubBroker::start(identity(&ca, broker(2)).server().clone());
+    let stub = StubBroker::start(identity(&ca, broker(2)).server().clone());
     let foreign = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(1)
     };
-    call(&identity(&ca, foreign), called.addr, broker(2)).unwrap();
-    assert_eq!(called.callers.recv().unwrap(), Some(foreign));
+    connect(&identity(&ca, foreign), stub.addr, broker(2)).unwrap();
+    assert_eq!(stub.callers.recv().unwrap(), Some(foreign));
 }
 
 #[test]
 fn an_expired_certificate_is_rejected() {
     let ca = CertificateAuthority::new("ours");
-    let old = ca.issue(&[broker(2)], Until::LongAgo);
+    let old = ca.issue(&[broker(2)], Expiry::Past);
     let server = ServerIdentity::from_files(&old.certificate, &old.key).unwrap();
-    let called = StubBroker::start(server);
-    let outcome = call(&identity(&ca, broker(1)), called.addr, broker(2));
+    let stub = StubBroker::start(server);
+    let outcome = connect(&identity(&ca, broker(1)), stub.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::Expired);
 }
 
 #[test]
 fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
-    let (ours, theirs) = (
+    let (cluster_ca, foreign_ca) = (
         CertificateAuthority::new("ours"),
         CertificateAuthority::new("theirs"),
     );
     let rejected = |files: &Files| PeerIdentity::from_files(paths(files), broker(1)).unwrap_err();
-    let mut foreign = theirs.broker(broker(1));
-    foreign.authority = ours.file();
+    let mut foreign = foreign_ca.broker(broker(1));
+    foreign.authority = cluster_ca.file();
     let error = rejected(&foreign).to_string();
     assert!(
         error.contains("UnknownIssuer") && error.contains("millctl certs"),
         "{error}"
     );
 
-    let error = rejected(&ours.issue(&[broker(1)], Until::LongAgo)).to_string();
+    let error = rejected(&cluster_ca.issue(&[broker(1)], Expiry::Past)).to_string();
     assert!(error.contains("expired"), "{error}");
 
-    let error = rejected(&ours.broker(broker(2)));
-    assert!(matches!(&error, TlsError::Another { .. }), "{error}");
+    let error = rejected(&cluster_ca.broker(broker(2)));
+    assert!(matches!(&error, TlsError::WrongBroker { .. }), "{error}");
     let error = error.to_string();
     assert!(
         error.contains("broker-1.") && error.contains("broker-2."),
         "{error}"
     );
 
-    let error = rejected(&ours.issue(&[broker(1), broker(2)], Until::Later));
+    let error = rejected(&cluster_ca.issue(&[broker(1), broker(2)], Expiry::Future));
     assert!(
-        matches!(&error, TlsError::Another { .. }),
+        matches!(&error, TlsError::WrongBroker { .. }),
         "two names are nobody's: {error}"
     );
-    let error = rejected(&ours.issue(&[], Until::Later)).to_string();
+    let error = rejected(&cluster_ca.issue(&[], Expiry::Future)).to_string();
     assert!(error.contains("of no broker"), "{error}");
     assert!(error.contains("ssl.keystore.location"), "{error}");
 
-    let mut without = ours.broker(broker(1));
-    std::fs::write(without.certificate.with_file_name("empty.pem"), "").unwrap();
-    without.authority = without.certificate.with_file_name("empty.pem");
-    let error = rejected(&without).to_string();
+    let mut incomplete = cluster_ca.broker(broker(1));
+    std::fs::write(incomplete.certificate.with_file_name("empty.pem"), "").unwrap();
+    incomplete.authority = incomplete.certificate.with_file_name("empty.pem");
+    let error = rejected(&incomplete).to_string();
     assert!(error.contains("empty.pem: no certificate"), "{error}");
 }
 
@@ -281,30 +282,30 @@ fn a_replaced_certificate_applies_to_new_connections() {
         CertificateAuthority::new("old"),
         CertificateAuthority::new("new"),
     );
-    let own = identity(&old, broker(2));
-    let called = StubBroker::start(own.server().clone());
+    let server_identity = identity(&old, broker(2));
+    let stub = StubBroker::start(server_identity.server().clone());
     let (caller, renewed) = (identity(&old, broker(1)), identity(&new, broker(1)));
     assert_eq!(
-        call(&caller, called.addr, broker(2)).unwrap(),
+        connect(&caller, stub.addr, broker(2)).unwrap(),
         Some(broker(2))
     );
     assert!(
-        call(&renewed, called.addr, broker(2)).is_err(),
+        connect(&renewed, stub.addr, broker(2)).is_err(),
         "of another authority"
     );
-    own.exchange(&identity(&new, broker(2)));
+    server_identity.exchange(&identity(&new, broker(2)));
     assert!(
-        call(&caller, called.addr, broker(2)).is_err(),
+        connect(&caller, stub.addr, broker(2)).is_err(),
         "it trusts the new one alone"
     );
     // All clones switch from the old certificate to the new one.
     let clone = caller.clone();
     caller.exchange(&renewed);
     assert_eq!(
-        call(&clone, called.addr, broker(2)).unwrap(),
+        connect(&clone, stub.addr, broker(2)).unwrap(),
         Some(broker(2))
     );
-    let callers: Vec<_> = called.callers.drain().collect();
+    let callers: Vec<_> = stub.callers.drain().collect();
     assert_eq!(callers.last(), Some(&Some(broker(1))));
 }
 
@@ -314,21 +315,21 @@ fn derived(cluster: ClusterId, number: u32) -> PeerIdentity {
 
 #[test]
 fn derived_identities_authenticate_the_brokers_of_one_cluster() {
-    let called = StubBroker::start(derived(CLUSTER, 2).server().clone());
+    let stub = StubBroker::start(derived(CLUSTER, 2).server().clone());
     let caller = derived(CLUSTER, 1);
-    let proved = call(&caller, called.addr, broker(2)).unwrap();
+    let proved = connect(&caller, stub.addr, broker(2)).unwrap();
     assert_eq!(proved, Some(broker(2)));
-    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
-    let outcome = call(&caller, called.addr, broker(3));
-    assert_eq!(fault(outcome), PeerFault::AnotherBroker);
+    assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
+    let outcome = connect(&caller, stub.addr, broker(3));
+    assert_eq!(fault(outcome), PeerFault::WrongBroker);
     let of_other_cluster = PeerName {
         cluster: OTHER_CLUSTER,
         ..broker(2)
     };
     for expected in [broker(2), of_other_cluster] {
-        assert!(call(&derived(OTHER_CLUSTER, 1), called.addr, expected).is_err());
+        assert!(connect(&derived(OTHER_CLUSTER, 1), stub.addr, expected).is_err());
     }
-    assert!(called.callers.try_recv().is_err(), "nobody was let in");
+    assert!(stub.callers.try_recv().is_err(), "nobody was let in");
     let fingerprint = |number| derived(CLUSTER, number).server().fingerprint();
     assert_eq!(fingerprint(2), fingerprint(2));
     assert_ne!(fingerprint(2), fingerprint(1));
@@ -340,35 +341,45 @@ fn a_password_admits_only_brokers_that_have_it() {
         PeerIdentity::from_password(broker(number), &Password::new(password)).unwrap()
     };
     let directory = tempfile::tempdir().unwrap();
-    let own = ServerIdentity::in_data_dir(directory.path()).unwrap();
-    let called = StubBroker::start(identity(2, "secret").presenting(&own).server().clone());
+    let client_facing = ServerIdentity::in_data_dir(directory.path()).unwrap();
+    let stub = StubBroker::start(
+        identity(2, "secret")
+            .presenting(&client_facing)
+            .server()
+            .clone(),
+    );
     for caller in [identity(1, "other"), derived(CLUSTER, 1)] {
-        let outcome = call(&caller, called.addr, broker(2));
-        assert_eq!(fault(outcome), PeerFault::UnknownAuthority);
+        let outcome = connect(&caller, stub.addr, broker(2));
+        assert_eq!(fault(outcome), PeerFault::UnknownCa);
     }
-    let (addr, trust) = (called.addr, own.certificate());
+    let (addr, trust) = (stub.addr, client_facing.certificate());
     support::ClientExecutor::run(move || async move {
         // The cluster id gets a caller only the certificate for clients, which lacks the name.
         let endpoint = support::client(&trust);
         let name = broker(2).to_string();
         let rejected = endpoint.connect(addr, &name).unwrap().await;
-        let fault = PeerFault::of(&rejected.unwrap_err());
-        assert_eq!(fault, Some(PeerFault::AnotherBroker));
+        let fault = PeerFault::from_error(&rejected.unwrap_err());
+        assert_eq!(fault, Some(PeerFault::WrongBroker));
         endpoint.wait_idle().await;
     });
-    assert!(called.callers.try_recv().is_err(), "nobody was let in");
-    let proved = call(&identity(1, "secret"), called.addr, broker(2)).unwrap();
+    assert!(stub.callers.try_recv().is_err(), "nobody was let in");
+    let proved = connect(&identity(1, "secret"), stub.addr, broker(2)).unwrap();
     assert_eq!(proved, Some(broker(2)));
-    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
+    assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
 }
 
 /// The certificate for peers contains the cluster id, from which the keys are derived.
 #[test]
 fn a_derived_identity_presents_another_certificate_to_callers_without_the_cluster_id() {
     let directory = tempfile::tempdir().unwrap();
-    let own = ServerIdentity::in_data_dir(directory.path()).unwrap();
-    let called = StubBroker::start(derived(CLUSTER, 2).presenting(&own).server().clone());
-    let (addr, trust) = (called.addr, own.certificate());
+    let client_facing = ServerIdentity::in_data_dir(directory.path()).unwrap();
+    let stub = StubBroker::start(
+        derived(CLUSTER, 2)
+            .presenting(&client_facing)
+            .server()
+            .clone(),
+    );
+    let (addr, trust) = (stub.addr, client_facing.certificate());
     support::ClientExecutor::run(move || async move {
         let endpoint = support::client(&trust);
         let connection = endpoint.connect(addr, "localhost").unwrap().await.unwrap();
@@ -380,11 +391,11 @@ fn a_derived_identity_presents_another_certificate_to_callers_without_the_cluste
         };
         // The client trusts the certificate that it gets, which lacks only the name.
         let rejected = endpoint.connect(addr, &guess.to_string()).unwrap().await;
-        let fault = PeerFault::of(&rejected.unwrap_err());
-        assert_eq!(fault, Some(PeerFault::AnotherBroker));
+        let fault = PeerFault::from_error(&rejected.unwrap_err());
+        assert_eq!(fault, Some(PeerFault::WrongBroker));
         endpoint.wait_idle().await;
     });
-    assert_eq!(called.callers.recv().unwrap(), None);
-    call(&derived(CLUSTER, 1), called.addr, broker(2)).unwrap();
-    assert_eq!(called.callers.recv().unwrap(), Some(broker(1)));
+    assert_eq!(stub.callers.recv().unwrap(), None);
+    connect(&derived(CLUSTER, 1), stub.addr, broker(2)).unwrap();
+    assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));
 }

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use support::{Broker, ClientExecutor};
 
 const SHARDS: u8 = 2;
-const MOVES: usize = 8;
+const PORT_CHANGES: usize = 8;
 
 #[test]
 fn a_connection_stays_on_its_shard_when_the_port_changes() {
@@ -22,7 +22,7 @@ fn a_connection_stays_on_its_shard_when_the_port_changes() {
             .await
             .unwrap();
         let mut ports = vec![endpoint.local_addr().unwrap().port()];
-        for nr in 0..MOVES {
+        for nr in 0..PORT_CHANGES {
             let message = format!("from port {nr}").into_bytes();
             assert_eq!(support::echo_once(&connection, &message).await, message);
             endpoint

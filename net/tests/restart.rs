@@ -21,7 +21,7 @@ fn a_restarted_broker_resets_old_connections() {
         ..BrokerOptions::default()
     };
     if let Some(data_dir) = std::env::var_os(CHILD) {
-        let broker = Broker::at((Ipv4Addr::LOCALHOST, 0).into(), data_dir.as_ref(), options);
+        let broker = Broker::start_at((Ipv4Addr::LOCALHOST, 0).into(), data_dir.as_ref(), options);
         println!("\naddr={}", broker.addr());
         loop {
             std::thread::park();
@@ -49,7 +49,7 @@ fn a_restarted_broker_resets_old_connections() {
     connect.recv().unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
-    let _again = Broker::at(addr, data_dir.path(), options);
+    let _restarted = Broker::start_at(addr, data_dir.path(), options);
     restarted.send(()).unwrap();
     assert_eq!(client.join().unwrap(), ConnectionError::Reset);
 }

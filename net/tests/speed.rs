@@ -188,7 +188,7 @@ async fn round_trips(case: Case, connection: Connection) {
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
     send.write_all(&[1]).await.unwrap();
     let message = vec![7; MESSAGE];
-    let mut back = vec![0; MESSAGE];
+    let mut response = vec![0; MESSAGE];
     for (name, count, pause) in [
         ("back to back", ROUND_TRIPS, None),
         (
@@ -204,7 +204,7 @@ async fn round_trips(case: Case, connection: Connection) {
             }
             let started = Instant::now();
             send.write_all(&message).await.unwrap();
-            receive.read_exact(&mut back).await.unwrap();
+            receive.read_exact(&mut response).await.unwrap();
             times.push(started.elapsed());
         }
         times.sort_unstable();

@@ -14,10 +14,10 @@ const CONNECTIONS: u8 = 12;
 const MESSAGES: usize = 20;
 
 /// Opens connections to each shard in turn, each from a port of its own, and echoes on them.
-fn talk_to_all_shards(broker: &Broker) -> Vec<Counts> {
+fn echo_on_all_shards(broker: &Broker) -> Vec<Counts> {
     let (addr, trust) = (broker.addr(), broker.trust());
     ClientExecutor::run(move || async move {
-        let visits = (0..CONNECTIONS).map(|nr| {
+        let clients = (0..CONNECTIONS).map(|nr| {
             let config = support::client_config_for(&trust, nr % SHARDS, SHARDS);
             let endpoint = support::client(&trust);
             async move {
@@ -28,7 +28,7 @@ fn talk_to_all_shards(broker: &Broker) -> Vec<Counts> {
                 }
             }
         });
-        futures_lite::stream::iter(visits)
+        futures_lite::stream::iter(clients)
             .then(|visit| visit)
             .collect::<Vec<_>>()
             .await;
@@ -41,7 +41,7 @@ fn talk_to_all_shards(broker: &Broker) -> Vec<Counts> {
 #[test]
 fn the_kernel_steers_every_datagram() {
     let broker = Broker::start(SHARDS);
-    for (shard, counts) in talk_to_all_shards(&broker).iter().enumerate() {
+    for (shard, counts) in echo_on_all_shards(&broker).iter().enumerate() {
         assert_eq!(
             counts.accepted,
             u64::from(CONNECTIONS / SHARDS),
@@ -67,8 +67,8 @@ fn unsteered_datagrams_are_forwarded() {
         socket,
         ..BrokerOptions::default()
     };
-    let broker = Broker::with(options);
-    let counts = talk_to_all_shards(&broker);
+    let broker = Broker::with_options(options);
+    let counts = echo_on_all_shards(&broker);
     for (shard, counts) in counts.iter().enumerate() {
         assert_eq!(
             counts.accepted,

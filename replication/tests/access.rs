@@ -11,11 +11,11 @@ use millrace_replication::quorum::Index;
 
 fn cluster(level: u16) -> Cluster {
     let mut cluster = Cluster::default();
-    let found = Command::CreateCluster {
+    let create = Command::CreateCluster {
         cluster: ClusterId([1; 16]),
         level,
     };
-    cluster.apply(Index(1), &found).unwrap();
+    cluster.apply(Index(1), &create).unwrap();
     cluster
 }
 
@@ -29,9 +29,9 @@ fn change(cluster: &mut Cluster, request: ClusterRequest) -> Result<Applied, Err
         Ok(applied) => assert_eq!(before.changes_to(cluster), applied.changes),
         Err(_) => assert_eq!(before.changes_to(cluster), []),
     }
-    let again = Cluster::from_snapshot(&cluster.to_snapshot());
-    assert_eq!(again.as_ref(), Ok(&*cluster));
-    assert_eq!(again.unwrap().fingerprint(), cluster.fingerprint());
+    let restored = Cluster::from_snapshot(&cluster.to_snapshot());
+    assert_eq!(restored.as_ref(), Ok(&*cluster));
+    assert_eq!(restored.unwrap().fingerprint(), cluster.fingerprint());
     applied.map_err(|rejection| rejection.code)
 }
 
@@ -51,7 +51,7 @@ fn alter_acls(remove: Vec<AclFilter>, add: Vec<Acl>) -> ClusterRequest {
     ClusterRequest::AlterAcls { remove, add }
 }
 
-fn rules(cluster: &Cluster) -> Vec<Acl> {
+fn acls(cluster: &Cluster) -> Vec<Acl> {
     cluster.acls().map(|acl| Acl::clone(acl)).collect()
 }
 
@@ -73,44 +73,47 @@ fn removing_one_of_three_rules_leaves_two() {
         principal: "User:bob".to_owned(),
         ..allow.clone()
     };
-    let all = vec![deny.clone(), allow.clone(), other.clone()];
-    let applied = change(&mut cluster, alter_acls(Vec::new(), all)).unwrap();
+    let all_acls = vec![deny.clone(), allow.clone(), other.clone()];
+    let applied = change(&mut cluster, alter_acls(Vec::new(), all_acls)).unwrap();
     assert_eq!(applied.response, CommandResult::Done);
     assert_eq!(applied.changes, [Changed::Acls]);
-    let gone = AclFilter::exactly(&allow);
-    let applied = change(&mut cluster, alter_acls(vec![gone], Vec::new())).unwrap();
+    let removal = AclFilter::exact(&allow);
+    let applied = change(&mut cluster, alter_acls(vec![removal], Vec::new())).unwrap();
     assert_eq!(
         applied.response,
         CommandResult::AclsRemoved(vec![vec![allow]])
     );
-    assert_eq!(rules(&cluster), [deny, other]);
+    assert_eq!(acls(&cluster), [deny, other]);
 }
 
 #[test]
 fn acls_are_replaced_atomically() {
     let mut cluster = cluster(ACCESS_CONTROL);
-    let [old, new, kept] = ["old", "new", "kept"].map(|name| acl(name, Permission::Allow));
+    let [old, new, retained] = ["old", "new", "kept"].map(|name| acl(name, Permission::Allow));
     change(
         &mut cluster,
-        alter_acls(Vec::new(), vec![old.clone(), kept.clone()]),
+        alter_acls(Vec::new(), vec![old.clone(), retained.clone()]),
     )
     .unwrap();
     let before = cluster.acls_version();
-    let alices = AclFilter {
+    let alice_filter = AclFilter {
         principal: Some("User:alice".to_owned()),
         ..AclFilter::ALL
     };
-    let exchange = alter_acls(vec![alices.clone()], vec![new.clone(), kept.clone()]);
+    let exchange = alter_acls(
+        vec![alice_filter.clone()],
+        vec![new.clone(), retained.clone()],
+    );
     let applied = change(&mut cluster, exchange.clone()).unwrap();
-    let removed = CommandResult::AclsRemoved(vec![vec![kept.clone(), old]]);
+    let removed = CommandResult::AclsRemoved(vec![vec![retained.clone(), old]]);
     assert_eq!(applied.response, removed);
-    assert_eq!(rules(&cluster), [kept, new]);
+    assert_eq!(acls(&cluster), [retained, new]);
     assert!(cluster.acls_version() > before);
     // Repeating the change leaves the version unchanged, so no reload is needed.
     let version = cluster.acls_version();
     assert_eq!(change(&mut cluster, exchange).unwrap().changes, []);
     assert_eq!(cluster.acls_version(), version);
-    change(&mut cluster, alter_acls(vec![alices], Vec::new())).unwrap();
+    change(&mut cluster, alter_acls(vec![alice_filter], Vec::new())).unwrap();
     assert_eq!((cluster.acls().len(), cluster.acls_version()), (0, 0));
 }
 
@@ -132,19 +135,19 @@ fn a_request_with_one_invalid_acl_changes_nothing() {
 #[test]
 fn the_acl_count_is_limited() {
     let mut cluster = cluster(ACCESS_CONTROL);
-    let named = |number: usize| acl(&format!("{number}"), Permission::Allow);
-    let all = (0..MAX_ACLS).map(named).collect();
+    let numbered_acl = |number: usize| acl(&format!("{number}"), Permission::Allow);
+    let all_acls = (0..MAX_ACLS).map(numbered_acl).collect();
     let fill = Command::AlterAcls {
         remove: Vec::new(),
-        add: all,
+        add: all_acls,
     };
     cluster.apply(Index(2), &fill).unwrap();
-    let one_more = alter_acls(Vec::new(), vec![named(MAX_ACLS)]);
+    let one_more = alter_acls(Vec::new(), vec![numbered_acl(MAX_ACLS)]);
     let rejected = cluster.dry_run(one_more.clone()).unwrap_err();
     assert_eq!(rejected.code, ErrorCode::PolicyViolation);
-    let gone = AclFilter::exactly(&named(0));
+    let removal = AclFilter::exact(&numbered_acl(0));
     assert_eq!(
-        cluster.dry_run(alter_acls(vec![gone], vec![named(MAX_ACLS)])),
+        cluster.dry_run(alter_acls(vec![removal], vec![numbered_acl(MAX_ACLS)])),
         Ok(())
     );
     // The response lists the deleted ACLs and cannot hold this many.
@@ -179,13 +182,13 @@ fn a_user_exists_until_its_last_credential_is_deleted() {
         Ok((applied.changes.len(), cluster.users().len()))
     };
     let (short, long) = (ScramMechanism::Sha256, ScramMechanism::Sha512);
-    let both = [
+    let credentials = [
         (short, Some(credential(1, 32))),
         (long, Some(credential(2, 64))),
     ];
     assert_eq!(alter(&[(short, None)]), Err(ErrorCode::ResourceNotFound));
-    assert_eq!(alter(&both), Ok((1, 1)));
-    assert_eq!(alter(&both), Ok((0, 1)));
+    assert_eq!(alter(&credentials), Ok((1, 1)));
+    assert_eq!(alter(&credentials), Ok((0, 1)));
     assert_eq!(
         alter(&[(short, Some(credential(1, 64)))]),
         Err(ErrorCode::UnacceptableCredential)
@@ -234,8 +237,8 @@ fn quotas_are_set_and_removed_by_key() {
     assert_eq!(alter(one, None), [(other.to_owned(), 0.5)]);
     assert_eq!(alter(one, None).len(), 1, "it is gone already");
     assert_eq!(alter(other, None), []);
-    for none in [0.0, -1.0, f64::NAN, f64::INFINITY] {
-        assert_eq!(QuotaAmount::new(none), None);
+    for invalid in [0.0, -1.0, f64::NAN, f64::INFINITY] {
+        assert_eq!(QuotaAmount::new(invalid), None);
     }
 }
 
@@ -244,9 +247,9 @@ fn quotas_are_set_and_removed_by_key() {
 fn earlier_versions_read_a_cluster_without_users() {
     let open = cluster(FOUNDING_LEVEL);
     assert_eq!(open.to_snapshot()[4..6], [1, 0]);
-    let mut guarded = open.clone();
+    let mut secured = open.clone();
     let request = alter_acls(Vec::new(), vec![acl("orders", Permission::Allow)]);
-    let rejected = guarded.plan(request.clone()).unwrap_err();
+    let rejected = secured.plan(request.clone()).unwrap_err();
     assert!(
         rejected.message.contains("millrace.version=4"),
         "{rejected}"
@@ -254,10 +257,10 @@ fn earlier_versions_read_a_cluster_without_users() {
     let level = Command::SetFeatureLevel {
         level: ACCESS_CONTROL,
     };
-    guarded.apply(Index(2), &level).unwrap();
-    assert_eq!(guarded.to_snapshot()[4..6], [1, 0]);
-    change(&mut guarded, request).unwrap();
-    assert_eq!(guarded.to_snapshot()[4..6], [3, 0]);
-    change(&mut guarded, alter_acls(vec![AclFilter::ALL], Vec::new())).unwrap();
-    assert_eq!(guarded.to_snapshot()[4..6], [1, 0]);
+    secured.apply(Index(2), &level).unwrap();
+    assert_eq!(secured.to_snapshot()[4..6], [1, 0]);
+    change(&mut secured, request).unwrap();
+    assert_eq!(secured.to_snapshot()[4..6], [3, 0]);
+    change(&mut secured, alter_acls(vec![AclFilter::ALL], Vec::new())).unwrap();
+    assert_eq!(secured.to_snapshot()[4..6], [1, 0]);
 }

@@ -26,10 +26,10 @@ use millrace_replication::quorum::{
 };
 use millrace_replication::{CommandError, Override, Rejection, Topic};
 
-fn check(file: &str, found: &[(&str, Vec<u8>)]) {
+fn check(file: &str, actual: &[(&str, Vec<u8>)]) {
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
     let mut text = String::new();
-    for (name, bytes) in found {
+    for (name, bytes) in actual {
         writeln!(text, "{name} {}", hex(bytes)).unwrap();
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -39,8 +39,8 @@ fn check(file: &str, found: &[(&str, Vec<u8>)]) {
         std::fs::write(&path, &text).unwrap();
     }
     let declared = std::fs::read_to_string(&path).unwrap();
-    for (found, declared) in text.lines().zip(declared.lines()) {
-        assert_eq!(found, declared);
+    for (actual, declared) in text.lines().zip(declared.lines()) {
+        assert_eq!(actual, declared);
     }
     assert_eq!(text.lines().count(), declared.lines().count());
 }
@@ -87,7 +87,7 @@ fn messages() -> Vec<(&'static str, Message)> {
             Body::Vote {
                 last_index,
                 last_term,
-                transfer: true,
+                is_transfer: true,
             },
         ),
         ("vote-answer", Body::VoteResponse { granted: false }),
@@ -144,30 +144,30 @@ fn messages() -> Vec<(&'static str, Message)> {
 
 #[test]
 fn messages_match_golden_bytes() {
-    let mut found: Vec<(&str, Vec<u8>)> = Vec::new();
+    let mut actual: Vec<(&str, Vec<u8>)> = Vec::new();
     for (name, message) in messages() {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(&bytes), Ok(message));
-        found.push((name, bytes.to_vec()));
+        actual.push((name, bytes.to_vec()));
     }
     let hard = HardState {
         term: Term(4),
         vote: Some(BrokerId(2)),
     };
     assert_eq!(HardState::from_bytes(&hard.to_bytes()), Ok(hard));
-    found.push(("hard-state", hard.to_bytes().to_vec()));
+    actual.push(("hard-state", hard.to_bytes().to_vec()));
     for entry in entries() {
         assert_eq!(Entry::from_bytes(&entry.to_bytes()), Ok(entry.clone()));
-        found.push(("entry", entry.to_bytes().to_vec()));
+        actual.push(("entry", entry.to_bytes().to_vec()));
     }
-    check("quorum.txt", &found);
+    check("quorum.txt", &actual);
 }
 
 #[test]
 fn other_messages_are_rejected() {
-    let good = messages()[4].1.to_bytes();
+    let valid = messages()[4].1.to_bytes();
     let changed = |at: usize, byte: u8| {
-        let mut bytes = good.to_vec();
+        let mut bytes = valid.to_vec();
         bytes[at] = byte;
         Message::from_bytes(&bytes.into())
     };
@@ -176,22 +176,22 @@ fn other_messages_are_rejected() {
     assert_eq!(changed(6, 99), Err(WireError::Kind(99)));
     // The count of entries: 2^24 of them.
     assert!(matches!(changed(51, 1), Err(WireError::TooMany { .. })));
-    let mut longer = good.to_vec();
+    let mut longer = valid.to_vec();
     longer.push(0);
     assert_eq!(
         Message::from_bytes(&longer.into()),
         Err(WireError::Trailing(1))
     );
     assert!(matches!(
-        Message::from_bytes(&good.slice(..good.len() - 1)),
-        Err(WireError::Short { .. })
+        Message::from_bytes(&valid.slice(..valid.len() - 1)),
+        Err(WireError::Truncated { .. })
     ));
 }
 
 /// A node that receives arbitrary messages from unknown senders responds or rejects them, and never
 /// panics.
 #[test]
-fn hostile_messages_never_panic() {
+fn malformed_messages_never_panic() {
     let mut random = fastrand::Rng::with_seed(5);
     let voters = [1, 2, 3].map(BrokerId);
     for seed in 0..60 {
@@ -441,7 +441,7 @@ fn commands() -> Vec<(&'static str, Command)> {
 /// A command of the list above.
 fn command(name: &str) -> Command {
     let mut commands = commands().into_iter();
-    let (_, command) = commands.find(|(known, _)| *known == name).unwrap();
+    let (_, command) = commands.find(|(candidate, _)| *candidate == name).unwrap();
     command
 }
 
@@ -454,7 +454,13 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     let delete = ClusterRequest::DeleteTopic {
         name: "orders".to_owned(),
     };
-    let change = |change, again| PeerRequest::MetadataChange { change, again }.to_bytes();
+    let change = |change, is_retry| {
+        PeerRequest::MetadataChange {
+            change,
+            again: is_retry,
+        }
+        .to_bytes()
+    };
     let beat = Heartbeat {
         broker: BrokerId(3),
         epoch: BrokerEpoch(9),
@@ -480,14 +486,14 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     let Command::AlterAcls { add: removed, .. } = command("alter-acls") else {
         unreachable!("its name says so");
     };
-    let responded = PeerResponse::Heartbeat {
+    let heartbeat_response = PeerResponse::Heartbeat {
         code: ErrorCode::StaleBrokerEpoch,
         fenced: true,
         may_stop: false,
     };
     let summary = MetadataSummary {
         claim: FoundingClaim {
-            founding: Some(FoundingId::by(IncarnationId([0xf0; 16]))),
+            founding: Some(FoundingId::from_incarnation(IncarnationId([0xf0; 16]))),
             is_committed: true,
         },
         applied: 17,
@@ -544,7 +550,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
             "acls-removed",
             encode(Ok(CommandResult::AclsRemoved(vec![removed]))),
         ),
-        ("heartbeat-answer", responded.to_bytes()),
+        ("heartbeat-answer", heartbeat_response.to_bytes()),
         ("status", PeerRequest::Status.to_bytes()),
         ("status-answer", PeerResponse::Status(report).to_bytes()),
         (
@@ -598,7 +604,7 @@ fn cluster() -> Cluster {
 }
 
 /// Returns a cluster with a user, an ACL and a quota.
-fn guarded() -> Cluster {
+fn secured_cluster() -> Cluster {
     let mut cluster = cluster();
     for (index, name) in (100..).zip(["alter-acls", "alter-user", "alter-quotas"]) {
         cluster.apply(Index(index), &command(name)).unwrap();
@@ -608,29 +614,29 @@ fn guarded() -> Cluster {
 
 #[test]
 fn commands_and_snapshots_match_golden_bytes() {
-    let mut found: Vec<(&str, Vec<u8>)> = Vec::new();
+    let mut actual: Vec<(&str, Vec<u8>)> = Vec::new();
     for (name, command) in commands() {
         let bytes = command.to_bytes();
         assert_eq!(Command::from_bytes(&bytes), Ok(command));
-        found.push((name, bytes));
+        actual.push((name, bytes));
     }
     let snapshot = cluster().to_snapshot();
     assert_eq!(Cluster::from_snapshot(&snapshot), Ok(cluster()));
-    found.push(("snapshot", snapshot));
+    actual.push(("snapshot", snapshot));
     let mut with_settings = cluster();
     let setting = command("alter-named-configs");
     with_settings.apply(Index(100), &setting).unwrap();
     let snapshot = with_settings.to_snapshot();
     assert_eq!(Cluster::from_snapshot(&snapshot), Ok(with_settings));
-    found.push(("snapshot-with-named-configs", snapshot));
-    let snapshot = guarded().to_snapshot();
-    assert_eq!(Cluster::from_snapshot(&snapshot), Ok(guarded()));
-    found.push(("snapshot-with-access", snapshot));
-    check("cluster.txt", &found);
+    actual.push(("snapshot-with-named-configs", snapshot));
+    let snapshot = secured_cluster().to_snapshot();
+    assert_eq!(Cluster::from_snapshot(&snapshot), Ok(secured_cluster()));
+    actual.push(("snapshot-with-access", snapshot));
+    check("cluster.txt", &actual);
 }
 
 #[test]
-fn companions_and_tokens_keep_their_encoding_and_damage_does_not_panic() {
+fn companions_and_tokens_keep_their_encoding_and_corruption_does_not_panic() {
     let Command::Register(mut registration) = commands().swap_remove(2).1 else {
         unreachable!("the third command registers a broker");
     };
@@ -683,12 +689,12 @@ fn companions_and_tokens_keep_their_encoding_and_damage_does_not_panic() {
             }),
         ),
     ];
-    let (mut state, mut found) = (Cluster::default(), Vec::new());
+    let (mut state, mut actual) = (Cluster::default(), Vec::new());
     for (index, (name, command)) in (1..).zip(commands) {
         state.apply(Index(index), &command).unwrap();
         let bytes = command.to_bytes_at(QUEUES);
         assert_eq!(Command::from_bytes(&bytes), Ok(command));
-        found.push((name, bytes));
+        actual.push((name, bytes));
     }
     let snapshot = state.to_snapshot();
     assert_eq!(Cluster::from_snapshot(&snapshot), Ok(state));
@@ -700,8 +706,8 @@ fn companions_and_tokens_keep_their_encoding_and_damage_does_not_panic() {
             assert!(state.tokens().all(|token| token.check().is_ok()));
         }
     }
-    found.push(("snapshot", snapshot));
-    check("queues.txt", &found);
+    actual.push(("snapshot", snapshot));
+    check("queues.txt", &actual);
 }
 
 #[test]
@@ -730,7 +736,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
             stage,
         })
     };
-    let import = Command::from(RemoteChange::Import {
+    let actual = Command::from(RemoteChange::Import {
         topic: topic.clone(),
         epoch: LeaderEpoch(10),
     });
@@ -755,7 +761,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
             "skip-producer-ids",
             RemoteChange::SkipProducerIds { generation: 2 }.into(),
         ),
-        ("import", import.clone()),
+        ("import", actual.clone()),
         ("delete", Command::DeleteTopic { id }),
         (
             "retain",
@@ -787,7 +793,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
     found.extend([("snapshot", earlier), ("removals", removals)]);
     check("remote_topics.txt", &found);
     assert_eq!(Cluster::from_snapshot(&state.to_snapshot()).unwrap(), state);
-    for stale in [undelete, import, advance(11, DeletionStage::Purged)] {
+    for stale in [undelete, actual, advance(11, DeletionStage::Purged)] {
         state.apply(state.applied().next(), &stale).unwrap_err();
     }
     state
@@ -799,7 +805,7 @@ fn deleted_topics_keep_their_encoding_and_are_restorable_until_their_purge() {
 #[test]
 fn standalone_data_continues_in_the_next_epoch() {
     let cluster = cluster();
-    let topic = cluster.topic_named("orders").unwrap();
+    let topic = cluster.topic_by_name("orders").unwrap();
     assert_eq!(topic.partitions.len(), 3);
     assert_eq!(topic.partitions[0].leader, Some(BrokerId(7)));
     assert_eq!(topic.partitions[0].leader_epoch, LeaderEpoch(7));
@@ -810,10 +816,10 @@ fn standalone_data_continues_in_the_next_epoch() {
 fn a_damaged_command_or_snapshot_is_rejected() {
     let snapshot = cluster().to_snapshot();
     assert_eq!(Command::from_bytes(&snapshot), Err(CommandError::Magic));
-    let mut later = snapshot.clone();
-    later[4] = 9;
+    let mut newer = snapshot.clone();
+    newer[4] = 9;
     assert_eq!(
-        Cluster::from_snapshot(&later),
+        Cluster::from_snapshot(&newer),
         Err(ClusterSnapshotError::Version(9))
     );
     for len in 0..snapshot.len() {
@@ -825,7 +831,7 @@ fn a_damaged_command_or_snapshot_is_rejected() {
     let mut random = fastrand::Rng::with_seed(3);
     let mut originals: Vec<Vec<u8>> = commands().iter().map(|(_, it)| it.to_bytes()).collect();
     originals.push(snapshot);
-    originals.push(guarded().to_snapshot());
+    originals.push(secured_cluster().to_snapshot());
     for original in originals {
         for _ in 0..1_000 {
             let mut bytes = original.clone();
@@ -856,7 +862,7 @@ fn replica_reports_keep_their_encoding() {
         ("removed", Removed),
         ("lost", Lost),
     ];
-    let found = reports.map(|(name, report)| {
+    let actual = reports.map(|(name, report)| {
         let command = Command::ReportReplicas {
             report,
             broker: BrokerId(1),
@@ -868,5 +874,5 @@ fn replica_reports_keep_their_encoding() {
         };
         (name, command.to_bytes_at(TIERED_STORAGE))
     });
-    check("replica_reports.txt", &found);
+    check("replica_reports.txt", &actual);
 }

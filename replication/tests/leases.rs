@@ -15,12 +15,12 @@ const SETTINGS: LeaseSettings = LeaseSettings {
 };
 
 /// A leader's leases and applied state. Proposals are applied immediately.
-struct Pair {
+struct Fixture {
     leases: Leases,
     cluster: Cluster,
 }
 
-impl Pair {
+impl Fixture {
     fn new() -> Self {
         Self::at(1)
     }
@@ -60,7 +60,7 @@ impl Pair {
         effects
     }
 
-    fn beat(&mut self, now: i64, broker: u32, wants_to_stop: bool) -> Vec<LeaseEffect> {
+    fn heartbeat(&mut self, now: i64, broker: u32, wants_to_stop: bool) -> Vec<LeaseEffect> {
         let heartbeat = Heartbeat {
             broker: BrokerId(broker),
             epoch: self.cluster.broker(BrokerId(broker)).unwrap().epoch,
@@ -89,7 +89,7 @@ impl Pair {
 
 #[test]
 fn a_broker_serves_from_catch_up_until_its_session_expires() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     pair.handle(0, LeaseInput::Lead);
     let early = Heartbeat {
         broker: BrokerId(1),
@@ -104,11 +104,11 @@ fn a_broker_serves_from_catch_up_until_its_session_expires() {
         "it has not seen its own registration"
     );
 
-    let effects = pair.beat(2, 1, false);
+    let effects = pair.heartbeat(2, 1, false);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Active);
 
-    let effects = pair.beat(500, 1, false);
+    let effects = pair.heartbeat(500, 1, false);
     assert_eq!(pair.execute(&effects), 0);
     let effects = pair.handle(1_499, LeaseInput::Tick);
     assert_eq!(pair.execute(&effects), 0, "its session is not over");
@@ -119,29 +119,29 @@ fn a_broker_serves_from_catch_up_until_its_session_expires() {
 
 #[test]
 fn a_proposal_for_a_fenced_broker_is_not_repeated_at_every_check() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     pair.handle(0, LeaseInput::Lead);
     let proposals = |effects: &[LeaseEffect]| {
         let proposed = |effect: &&LeaseEffect| matches!(effect, LeaseEffect::Propose(_));
         effects.iter().filter(proposed).count()
     };
     // Ticks and heartbeats do not repeat a proposal that is in flight.
-    assert_eq!(proposals(&pair.beat(10, 1, false)), 1);
+    assert_eq!(proposals(&pair.heartbeat(10, 1, false)), 1);
     for now in 11..400 {
         assert_eq!(proposals(&pair.handle(now, LeaseInput::Tick)), 0);
-        assert_eq!(proposals(&pair.beat(now, 1, false)), 0);
+        assert_eq!(proposals(&pair.heartbeat(now, 1, false)), 0);
     }
     // The proposal was lost and is repeated after half a session.
-    assert_eq!(proposals(&pair.beat(600, 1, false)), 1);
+    assert_eq!(proposals(&pair.heartbeat(600, 1, false)), 1);
     // A broker that goes silent before it is unfenced is not fenced again.
     assert_eq!(proposals(&pair.handle(5_000, LeaseInput::Tick)), 0);
 }
 
 #[test]
 fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     pair.handle(0, LeaseInput::Lead);
-    let effects = pair.beat(0, 1, false);
+    let effects = pair.heartbeat(0, 1, false);
     pair.execute(&effects);
     pair.handle(900, LeaseInput::Resign);
     assert_eq!(pair.handle(5_000, LeaseInput::Tick), []);
@@ -162,44 +162,44 @@ fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
 
 #[test]
 fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     pair.handle(0, LeaseInput::Lead);
-    let effects = pair.beat(0, 1, false);
+    let effects = pair.heartbeat(0, 1, false);
     pair.execute(&effects);
-    let gone = LeaseInput::Gone(BrokerId(1));
-    let effects = pair.handle(100, gone);
+    let exited = LeaseInput::Exited(BrokerId(1));
+    let effects = pair.handle(100, exited);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Fenced);
-    assert_eq!(pair.handle(101, gone), [], "it is fenced already");
+    assert_eq!(pair.handle(101, exited), [], "it is fenced already");
     // A heartbeat from before the broker's exit arrives late.
-    let effects = pair.beat(102, 1, false);
+    let effects = pair.heartbeat(102, 1, false);
     assert_eq!(pair.execute(&effects), 0);
 
     // Heartbeats keep arriving, so the reported exit was false.
-    let effects = pair.beat(700, 1, false);
+    let effects = pair.heartbeat(700, 1, false);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Active);
-    assert_eq!(pair.handle(750, gone), [], "it is not believed twice");
+    assert_eq!(pair.handle(750, exited), [], "it is not believed twice");
     let effects = pair.handle(1_700, LeaseInput::Tick);
     assert_eq!(pair.execute(&effects), 1, "silence counts as ever");
 }
 
 #[test]
 fn a_non_leader_ignores_reports_of_down_brokers() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     pair.handle(0, LeaseInput::Lead);
-    let effects = pair.beat(0, 1, false);
+    let effects = pair.heartbeat(0, 1, false);
     pair.execute(&effects);
     pair.handle(1, LeaseInput::Resign);
-    assert_eq!(pair.handle(2, LeaseInput::Gone(BrokerId(1))), []);
+    assert_eq!(pair.handle(2, LeaseInput::Exited(BrokerId(1))), []);
     pair.handle(3, LeaseInput::Lead);
-    assert_eq!(pair.handle(4, LeaseInput::Gone(BrokerId(7))), []);
-    assert_eq!(pair.handle(5, LeaseInput::Gone(BrokerId(1))).len(), 1);
+    assert_eq!(pair.handle(4, LeaseInput::Exited(BrokerId(7))), []);
+    assert_eq!(pair.handle(5, LeaseInput::Exited(BrokerId(1))).len(), 1);
 }
 
 #[test]
 fn a_heartbeat_of_another_broker_epoch_is_ignored() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     let stale = Heartbeat {
         broker: BrokerId(1),
         epoch: BrokerEpoch(77),
@@ -221,10 +221,10 @@ fn a_heartbeat_of_another_broker_epoch_is_ignored() {
 
 #[test]
 fn shutdown_is_approved_after_leaders_have_moved() {
-    let mut pair = Pair::new();
+    let mut pair = Fixture::new();
     pair.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
-        let effects = pair.beat(0, broker, false);
+        let effects = pair.heartbeat(0, broker, false);
         pair.execute(&effects);
     }
     pair.apply(&Command::CreateTopic(NewTopic {
@@ -233,7 +233,7 @@ fn shutdown_is_approved_after_leaders_have_moved() {
         overrides: Vec::new(),
         assignments: vec![[1, 2].map(BrokerId).to_vec()],
     }));
-    let effects = pair.beat(10, 1, true);
+    let effects = pair.heartbeat(10, 1, true);
     assert!(effects.contains(&LeaseEffect::Response {
         broker: BrokerId(1),
         code: ErrorCode::None,
@@ -242,10 +242,10 @@ fn shutdown_is_approved_after_leaders_have_moved() {
     }));
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::ShuttingDown);
-    let leader = pair.cluster.topic_named("orders").unwrap().partitions[0].leader;
+    let leader = pair.cluster.topic_by_name("orders").unwrap().partitions[0].leader;
     assert_eq!(leader, Some(BrokerId(2)));
     assert_eq!(
-        pair.beat(20, 1, true),
+        pair.heartbeat(20, 1, true),
         [LeaseEffect::Response {
             broker: BrokerId(1),
             code: ErrorCode::None,
@@ -257,10 +257,10 @@ fn shutdown_is_approved_after_leaders_have_moved() {
 
 #[test]
 fn shutdown_is_announced_before_leaders_move() {
-    let mut pair = Pair::at(ANNOUNCED_SHUTDOWNS);
+    let mut pair = Fixture::at(ANNOUNCED_SHUTDOWNS);
     pair.handle(0, LeaseInput::Lead);
     for broker in [1, 2] {
-        let effects = pair.beat(0, broker, false);
+        let effects = pair.heartbeat(0, broker, false);
         pair.execute(&effects);
     }
     let id = TopicId([1; 16]);
@@ -274,16 +274,16 @@ fn shutdown_is_announced_before_leaders_move() {
         topic: id,
         partition: PartitionId(0),
     };
-    let leader = |pair: &Pair| pair.cluster.partition(log).unwrap().leader;
+    let leader = |pair: &Fixture| pair.cluster.partition(log).unwrap().leader;
     assert_eq!(pair.cluster.successor(log), None);
-    let effects = pair.beat(10, 1, true);
+    let effects = pair.heartbeat(10, 1, true);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::ShuttingDown);
     assert_eq!(leader(&pair), Some(BrokerId(1)), "it still serves");
     assert_eq!(pair.cluster.successor(log), Some(BrokerId(2)));
-    let effects = pair.beat(24, 1, true);
+    let effects = pair.heartbeat(24, 1, true);
     assert_eq!(pair.execute(&effects), 0, "clients have a little time");
-    let effects = pair.beat(25, 1, true);
+    let effects = pair.heartbeat(25, 1, true);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(leader(&pair), Some(BrokerId(2)));
     assert_eq!(
@@ -293,16 +293,16 @@ fn shutdown_is_announced_before_leaders_move() {
     );
     let may_stop =
         |effect: &LeaseEffect| matches!(effect, LeaseEffect::Response { may_stop: true, .. });
-    assert!(pair.beat(60, 1, true).iter().any(may_stop));
+    assert!(pair.heartbeat(60, 1, true).iter().any(may_stop));
 }
 
 #[test]
 fn a_flapping_broker_is_on_probation_unless_a_partition_needs_it() {
     for (has_only_replica, expected) in [(false, 16_000), (true, 6_000)] {
-        let mut pair = Pair::new();
+        let mut pair = Fixture::new();
         pair.handle(0, LeaseInput::Lead);
         for now in [0, 2_000, 4_000] {
-            let effects = pair.beat(now, 1, false);
+            let effects = pair.heartbeat(now, 1, false);
             assert_eq!(pair.execute(&effects), 1);
             if has_only_replica && now == 0 {
                 pair.apply(&Command::CreateTopic(NewTopic {
@@ -316,7 +316,7 @@ fn a_flapping_broker_is_on_probation_unless_a_partition_needs_it() {
             assert_eq!(pair.execute(&effects), 1);
         }
         let unfenced_at = (6_000..20_000).step_by(500).find(|now| {
-            let effects = pair.beat(*now, 1, false);
+            let effects = pair.heartbeat(*now, 1, false);
             pair.execute(&effects) == 1
         });
         assert_eq!(unfenced_at, Some(expected));

@@ -95,19 +95,19 @@ fn limits_of_an_earlier_release_apply_and_the_rejection_names_a_command() {
     };
     let mut raised = large();
     request(&mut raised, create(0, 1)).unwrap();
-    for (wanted, code) in [
+    for (oversized, code) in [
         (create(10_000, 1), ErrorCode::PolicyViolation),
         (grow, ErrorCode::InvalidPartitions),
         (throttle(0, 257), ErrorCode::InvalidConfig),
     ] {
-        let rejection = state.dry_run(wanted.clone()).unwrap_err();
+        let rejection = state.dry_run(oversized.clone()).unwrap_err();
         assert_eq!(rejection.code, code);
         assert!(
             rejection.message.contains("millrace.version=6"),
             "{rejection}"
         );
         // An earlier release rejects the command itself, so this one must, too.
-        let command = raised.plan(wanted).unwrap();
+        let command = raised.plan(oversized).unwrap();
         assert_eq!(apply(&mut state, &command).unwrap_err().code, code);
     }
     request(&mut state, throttle(0, 256)).unwrap();
@@ -117,9 +117,9 @@ fn limits_of_an_earlier_release_apply_and_the_rejection_names_a_command() {
 fn only_the_higher_level_writes_versions_that_earlier_releases_reject() {
     let command = Command::DeleteTopic { id: id(0) };
     assert_eq!(command.to_bytes_at(TRANSACTIONS), command.to_bytes());
-    let later = command.to_bytes_at(LARGE_METADATA);
-    assert_eq!((later[4], &later[5..]), (2, &command.to_bytes()[5..]));
-    assert_eq!(Command::from_bytes(&later), Ok(command));
+    let newer = command.to_bytes_at(LARGE_METADATA);
+    assert_eq!((newer[4], &newer[5..]), (2, &command.to_bytes()[5..]));
+    assert_eq!(Command::from_bytes(&newer), Ok(command));
     assert_eq!(cluster(TRANSACTIONS, LARGE_METADATA).to_snapshot()[4], 1);
     assert_eq!(large().to_snapshot()[4], 4);
 }
@@ -162,22 +162,22 @@ fn the_largest_topic_with_three_replicas_fits_one_command() {
 fn settings_are_limited_one_by_one_and_together() {
     let mut state = large();
     request(&mut state, create(0, 1)).unwrap();
-    let longest = (MAX_SETTING_LEN + 1) / 4;
-    let rejection = request(&mut state, throttle(0, longest + 1)).unwrap_err();
+    let max_entries = (MAX_SETTING_LEN + 1) / 4;
+    let rejection = request(&mut state, throttle(0, max_entries + 1)).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidConfig);
-    let Ok(Command::AlterConfigs { changes, .. }) = state.plan(throttle(0, longest)) else {
+    let Ok(Command::AlterConfigs { changes, .. }) = state.plan(throttle(0, max_entries)) else {
         panic!("the longest value is refused");
     };
-    let fitting = (MAX_SETTINGS_LEN / (THROTTLED.len() + MAX_SETTING_LEN)) as u32;
-    for number in 1..=fitting + 1 {
+    let max_topics = (MAX_SETTINGS_LEN / (THROTTLED.len() + MAX_SETTING_LEN)) as u32;
+    for number in 1..=max_topics + 1 {
         request(&mut state, create(number, 1)).unwrap();
         let owner = ConfigOwner::Topic(id(number));
         let changes = changes.clone();
         let applied = apply(&mut state, &Command::AlterConfigs { owner, changes });
-        assert_eq!(applied.is_ok(), number <= fitting, "{number}");
+        assert_eq!(applied.is_ok(), number <= max_topics, "{number}");
     }
     request(&mut state, throttle(1, 1)).unwrap();
-    request(&mut state, throttle(0, longest)).unwrap();
+    request(&mut state, throttle(0, max_entries)).unwrap();
 }
 
 /// A snapshot rebuilds the counts and indexes from the topics, and equality compares them.

@@ -86,8 +86,8 @@ fn the_busiest_shard_leads_at_most_one_partition_above_the_mean() {
     for brokers in 2..=12 {
         for shards in 1..=96 {
             let (cores, replicas) = (vec![shards; brokers], brokers.min(3));
-            let all = u32::from(shards) * u32::try_from(brokers).unwrap();
-            for partitions in [72, all + all / 2] {
+            let total_shards = u32::from(shards) * u32::try_from(brokers).unwrap();
+            for partitions in [72, total_shards + total_shards / 2] {
                 let placed = cluster(&cores).place(TOPIC, partitions, replicas).unwrap();
                 let case = format!("{partitions} partitions on {brokers} x {shards}");
                 assert!(excess(&cores, &placed, 1) < 1.0, "{case}");

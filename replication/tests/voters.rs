@@ -146,7 +146,7 @@ impl Leader {
             steps.push(step);
             match step {
                 VoterStep::Change(change) => self.execute(change),
-                VoterStep::HandOver(successor) => self.status.leader = Some(successor),
+                VoterStep::TransferLeadership(successor) => self.status.leader = Some(successor),
             }
         }
         steps
@@ -175,8 +175,8 @@ fn one_voter_becomes_three_but_never_two() {
     let mut leader = Leader::new(&[1], &[2]);
     assert_eq!(leader.settle(), []);
     leader.register(3, None);
-    let learns = VoterStep::Change(MembershipChange::AddLearner(BrokerId(3)));
-    assert_eq!(leader.settle(), [learns, promote(2), promote(3)]);
+    let add_learner = VoterStep::Change(MembershipChange::AddLearner(BrokerId(3)));
+    assert_eq!(leader.settle(), [add_learner, promote(2), promote(3)]);
     leader.register(4, None);
     leader.settle();
     assert_eq!(leader.voters(), [1, 2, 3], "there are enough");
@@ -184,7 +184,7 @@ fn one_voter_becomes_three_but_never_two() {
 
 #[test]
 fn only_serving_reachable_caught_up_brokers_are_chosen() {
-    for spoil in [
+    for disqualify in [
         |leader: &mut Leader| leader.fence(3),
         |leader: &mut Leader| leader.cordon(3, true),
         |leader: &mut Leader| leader.pass(2_000, &[3]),
@@ -197,7 +197,7 @@ fn only_serving_reachable_caught_up_brokers_are_chosen() {
         },
     ] {
         let mut leader = Leader::new(&[1], &[2, 3]);
-        spoil(&mut leader);
+        disqualify(&mut leader);
         assert_eq!(leader.settle(), []);
     }
 }
@@ -234,7 +234,9 @@ fn a_decommissioned_leader_resigns_and_is_removed_last() {
     leader.cordon(3, true);
     let steps = leader.settle();
     assert_eq!(steps[..3], [promote(4), promote(5), demote(3)]);
-    assert!(matches!(steps[3], VoterStep::HandOver(successor) if successor != BrokerId(1)));
+    assert!(
+        matches!(steps[3], VoterStep::TransferLeadership(successor) if successor != BrokerId(1))
+    );
     assert_eq!(steps[4], demote(1));
     assert_eq!(leader.voters(), [2, 4, 5]);
 }
@@ -261,7 +263,7 @@ fn an_excluded_broker_votes_when_no_other_remains() {
     }
     assert_eq!(leader.settle(), [], "1 votes alone, as it was wanted");
     leader.cordon(1, true);
-    let successor = VoterStep::HandOver(BrokerId(2));
+    let successor = VoterStep::TransferLeadership(BrokerId(2));
     assert_eq!(leader.settle(), [promote(2), successor, demote(1)]);
 }
 
@@ -286,11 +288,11 @@ fn an_unresponsive_voter_is_replaced_after_a_long_time_only() {
     leader.pass(settings.replace_after_ms, &[2]);
     assert_eq!(leader.settle(), [], "nobody stands by");
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
-    let never = VoterSettings {
+    let no_replacement = VoterSettings {
         replace_after_ms: 0,
         ..settings
     };
-    leader.voters = Voters::new(never);
+    leader.voters = Voters::new(no_replacement);
     leader.pass(u64::from(u32::MAX), &[2]);
     assert_eq!(leader.settle(), []);
 }
@@ -302,20 +304,20 @@ fn an_unregistered_voter_leaves_the_quorum() {
     leader.pass(UNREGISTERED_MS - 1, &[2]);
     assert_eq!(leader.settle(), [], "it may not have been started yet");
     leader.pass(1, &[2]);
-    let gone = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
-    assert_eq!(leader.settle(), [promote(4), gone]);
+    let removal = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
+    assert_eq!(leader.settle(), [promote(4), removal]);
     leader.unregister(4);
     leader.pass(UNREGISTERED_MS, &[4]);
-    let gone = VoterStep::Change(MembershipChange::Remove(BrokerId(4)));
-    assert_eq!(leader.settle(), [gone]);
+    let removal = VoterStep::Change(MembershipChange::Remove(BrokerId(4)));
+    assert_eq!(leader.settle(), [removal]);
 }
 
 #[test]
 fn an_unregistered_learner_leaves_the_quorum() {
     let mut leader = Leader::new(&[1], &[2]);
     leader.unregister(2);
-    let gone = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
-    assert_eq!(leader.settle(), [gone]);
+    let removal = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
+    assert_eq!(leader.settle(), [removal]);
 }
 
 #[test]
@@ -350,7 +352,7 @@ fn operators_add_and_remove_voters() {
         "not those who were told not to"
     );
     let successor = leader.call(VoterChange::Remove(BrokerId(1))).unwrap();
-    assert!(matches!(successor, VoterStep::HandOver(id) if id != BrokerId(1)));
+    assert!(matches!(successor, VoterStep::TransferLeadership(id) if id != BrokerId(1)));
 }
 
 #[test]
@@ -365,8 +367,8 @@ fn invalid_operator_requests_get_specific_errors() {
     assert_eq!(add(&mut leader, 4), Err(ErrorCode::InvalidRequest));
     let remove = |leader: &mut Leader, id| leader.call(VoterChange::Remove(BrokerId(id)));
     assert_eq!(remove(&mut leader, 4), Err(ErrorCode::InvalidRequest));
-    let mut alone = Leader::new(&[1], &[2]);
-    assert_eq!(remove(&mut alone, 1), Err(ErrorCode::InvalidRequest));
+    let mut single_voter = Leader::new(&[1], &[2]);
+    assert_eq!(remove(&mut single_voter, 1), Err(ErrorCode::InvalidRequest));
 }
 
 #[test]
@@ -374,17 +376,17 @@ fn decommissioning_converges_to_stable_voters() {
     for seed in 0..300 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut leader = Leader::new(&[1, 2, 3], &[4, 5, 6]);
-        let mut gone = BTreeSet::new();
+        let mut removed = BTreeSet::new();
         for _ in 0..random.usize(1..30) {
             let id = random.u32(1..=6);
-            match random.bool() && gone.len() < 5 {
+            match random.bool() && removed.len() < 5 {
                 true => {
                     leader.cordon(id, true);
-                    gone.insert(id);
+                    removed.insert(id);
                 }
                 false => {
                     leader.cordon(id, false);
-                    gone.remove(&id);
+                    removed.remove(&id);
                 }
             }
             if random.bool() {
@@ -393,13 +395,13 @@ fn decommissioning_converges_to_stable_voters() {
         }
         leader.settle();
         let voters = leader.voters();
-        let staying = 6 - gone.len();
+        let remaining = 6 - removed.len();
         assert!(
-            !voters.iter().any(|id| gone.contains(id)),
+            !voters.iter().any(|id| removed.contains(id)),
             "seed {seed}: {voters:?}"
         );
         assert!(
-            voters.len() >= staying.min(3) - usize::from(staying == 2),
+            voters.len() >= remaining.min(3) - usize::from(remaining == 2),
             "seed {seed}: {voters:?}"
         );
     }

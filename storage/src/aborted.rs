@@ -65,7 +65,7 @@ impl SegmentTransactions {
     }
 
     /// Returns the aborted transactions that overlap `range`.
-    pub(crate) fn within(
+    pub(crate) fn overlapping(
         &self,
         range: &Range<Offset>,
     ) -> impl Iterator<Item = &AbortedTransaction> {
@@ -73,12 +73,12 @@ impl SegmentTransactions {
             .aborted
             .partition_point(|aborted| aborted.marker < range.start);
         let end = range.end;
-        let later = self.aborted[from..].iter();
-        later.filter(move |aborted| aborted.first < end)
+        let candidates = self.aborted[from..].iter();
+        candidates.filter(move |aborted| aborted.first < end)
     }
 
     /// Whether a transaction that begins below `end` is open at the segment's end.
-    pub(crate) fn continues(&self, end: Offset) -> bool {
+    pub(crate) fn has_open_transaction_below(&self, end: Offset) -> bool {
         self.open_from.is_some_and(|first| first < end)
     }
 
@@ -88,10 +88,10 @@ impl SegmentTransactions {
 
     /// The number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.aborted.len() - usize::from(self.is_short())
+        self.aborted.len() - usize::from(self.is_list_shortened())
     }
 
-    fn is_short(&self) -> bool {
+    fn is_list_shortened(&self) -> bool {
         !self.aborted.is_empty() && is_planted(Planted::ShortAbortedList)
     }
 
@@ -118,7 +118,7 @@ impl SegmentTransactions {
     pub(crate) fn decode(from: &mut Decoder<'_>, count: usize) -> Result<Self, DecodeError> {
         let open_from = Some(from.u64()?).filter(|first| *first != NO_OFFSET);
         if count.saturating_mul(ENTRY_LEN) > from.remaining() {
-            return Err(DecodeError::Short);
+            return Err(DecodeError::Truncated);
         }
         let mut aborted: Vec<AbortedTransaction> = Vec::with_capacity(count);
         for _ in 0..count {
@@ -127,8 +127,8 @@ impl SegmentTransactions {
                 first: Offset(from.u64()?),
                 marker: Offset(from.u64()?),
             };
-            let follows = aborted.last().is_none_or(|last| last.marker < entry.marker);
-            if !follows || entry.first >= entry.marker {
+            let is_ordered = aborted.last().is_none_or(|last| last.marker < entry.marker);
+            if !is_ordered || entry.first >= entry.marker {
                 return Err(DecodeError::Content("aborted transactions out of order"));
             }
             aborted.push(entry);
@@ -168,17 +168,24 @@ mod tests {
     #[test]
     fn a_range_returns_overlapping_aborted_transactions() {
         let segment = segment();
-        let within = |from, to| {
+        let overlapping = |from, to| {
             let range = Offset(from)..Offset(to);
-            let found = segment.within(&range).map(|aborted| aborted.marker.0);
-            found.collect::<Vec<_>>()
+            let markers = segment.overlapping(&range).map(|aborted| aborted.marker.0);
+            markers.collect::<Vec<_>>()
         };
-        assert!(within(0, 5).is_empty());
-        assert_eq!(within(0, 6), [30]);
-        assert_eq!(within(20, 32), [20, 30], "a marker is in its transaction");
-        assert_eq!(within(21, 33), [30, 40]);
-        assert!(within(31, 32).is_empty());
-        assert!(segment.continues(Offset(36)) && !segment.continues(Offset(35)));
+        assert!(overlapping(0, 5).is_empty());
+        assert_eq!(overlapping(0, 6), [30]);
+        assert_eq!(
+            overlapping(20, 32),
+            [20, 30],
+            "a marker is in its transaction"
+        );
+        assert_eq!(overlapping(21, 33), [30, 40]);
+        assert!(overlapping(31, 32).is_empty());
+        assert!(
+            segment.has_open_transaction_below(Offset(36))
+                && !segment.has_open_transaction_below(Offset(35))
+        );
     }
 
     #[test]

@@ -51,10 +51,10 @@ impl<B: AsRef<[u8]>> Buffer<B> {
         self.start.plus(self.len)
     }
 
-    /// Returns frames that include `from`, starting at the frame boundary `known` if possible.
-    fn frames(&self, from: Offset, known: (Offset, usize)) -> Run {
-        let (base, start) = match known.0 <= from {
-            true => known,
+    /// Returns frames that include `from`, starting at the frame boundary `hint` if possible.
+    fn frames(&self, from: Offset, hint: (Offset, usize)) -> Run {
+        let (base, start) = match hint.0 <= from {
+            true => hint,
             false => (self.base, self.header_at + FRAME_HEADER_LEN),
         };
         Run {
@@ -66,8 +66,8 @@ impl<B: AsRef<[u8]>> Buffer<B> {
 
     /// Returns the range of the frames from `from` on, which is empty if there are none.
     fn unjournaled(&self, from: Offset) -> Range<usize> {
-        let (whole, bytes) = (self.frames(from, self.given), self.bytes.as_ref());
-        let part = whole.part(bytes, from, Offset(u64::MAX), usize::MAX, false);
+        let (run, bytes) = (self.frames(from, self.given), self.bytes.as_ref());
+        let part = run.slice(bytes, from, Offset(u64::MAX), usize::MAX, false);
         part.map_or(0..0, |part| part.range)
     }
 }
@@ -137,7 +137,7 @@ pub(crate) struct Appender<D: Disk> {
     /// Everything below was handed to the journal, which may replay it, so it is never rolled back.
     given: Offset,
     /// Bytes of frames that were handed to the journal but are not yet written to the log.
-    given_bytes: usize,
+    journaled_bytes: usize,
     /// Frames below may be read from the append buffers. They are acknowledged, so they are never
     /// rolled back.
     exposed: Offset,
@@ -176,7 +176,7 @@ impl<D: Disk> Appender<D> {
             in_log: end.offset,
             durable: end.offset,
             given: end.offset,
-            given_bytes: 0,
+            journaled_bytes: 0,
             exposed: end.offset,
             confirmed_to: end.clone(),
             written: end.clone(),
@@ -196,7 +196,7 @@ impl<D: Disk> Appender<D> {
     pub(crate) fn stage(&mut self, len: usize) -> &mut [u8] {
         let open = match self.open.take() {
             Some(open) => self.with_room(open, len),
-            None => self.fresh(len),
+            None => self.allocate_buffer(len),
         };
         let open = self.open.insert(open);
         &mut open.bytes.as_mut()[open.len..open.len + len]
@@ -279,7 +279,7 @@ impl<D: Disk> Appender<D> {
         if !is_idle || !is_in_log || !is_needed || self.accepted != self.written {
             return None;
         }
-        let buffer = self.fresh(0);
+        let buffer = self.allocate_buffer(0);
         self.accepted.position = buffer.end();
         self.in_flight = Some(self.submit(buffer, header_state));
         self.in_flight.clone()
@@ -287,7 +287,7 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the write in flight just before it is executed. If `in_log` has advanced since
     /// submission, its header is rebuilt so that it confirms the preceding data.
-    pub(crate) fn restated(&mut self, header_state: &WriteHeaderState) -> Write<D> {
+    pub(crate) fn refresh_write_header(&mut self, header_state: &WriteHeaderState) -> Write<D> {
         let write = self
             .in_flight
             .clone()
@@ -318,7 +318,7 @@ impl<D: Disk> Appender<D> {
             .take()
             .expect("a write must be submitted before it completes");
         self.pending_bytes -= write.frames.len();
-        self.given_bytes = self.given_bytes.saturating_sub(write.frames.len());
+        self.journaled_bytes = self.journaled_bytes.saturating_sub(write.frames.len());
         self.written = LogPosition {
             segment: write.segment,
             position: write.end,
@@ -362,8 +362,8 @@ impl<D: Disk> Appender<D> {
     /// Whether there are non-durable frames that no log write or journal write is already handling.
     pub(crate) fn has_frames_to_journal(&self) -> bool {
         let from = self.next_to_journal();
-        let flying = self.in_flight.as_ref().map_or(Offset::ZERO, |w| w.next);
-        self.in_log == self.written.offset && flying <= from && from < self.accepted.offset
+        let in_flight_end = self.in_flight.as_ref().map_or(Offset::ZERO, |w| w.next);
+        self.in_log == self.written.offset && in_flight_end <= from && from < self.accepted.offset
     }
 
     /// Returns the first offset that is neither durable nor handed to the journal.
@@ -384,14 +384,14 @@ impl<D: Disk> Appender<D> {
     pub(crate) fn mark_journaled(&mut self) {
         let from = self.next_to_journal();
         for buffer in self.closed.iter_mut().chain(&mut self.open) {
-            self.given_bytes += buffer.unjournaled(from).len();
+            self.journaled_bytes += buffer.unjournaled(from).len();
             buffer.given = (buffer.next, buffer.len);
         }
-        self.was_given(self.accepted.offset);
+        self.advance_journaled(self.accepted.offset);
     }
 
     /// Records that everything below `end` was handed to the journal.
-    fn was_given(&mut self, end: Offset) {
+    fn advance_journaled(&mut self, end: Offset) {
         self.given = self.given.max(end);
         if checks_invariants() {
             self.check();
@@ -400,8 +400,8 @@ impl<D: Disk> Appender<D> {
 
     /// Records that all accepted frames were replayed from the journal.
     pub(crate) fn replayed(&mut self) {
-        self.was_given(self.accepted.offset);
-        self.given_bytes = self.pending_bytes;
+        self.advance_journaled(self.accepted.offset);
+        self.journaled_bytes = self.pending_bytes;
     }
 
     /// Makes all accepted frames readable before they are submitted.
@@ -439,7 +439,7 @@ impl<D: Disk> Appender<D> {
         self.in_flight = None;
         self.tail.clone_from(&self.written_tail);
         self.accepted = self.written.clone();
-        (self.pending_bytes, self.given_bytes) = (0, 0);
+        (self.pending_bytes, self.journaled_bytes) = (0, 0);
         if checks_invariants() {
             self.check();
         }
@@ -464,15 +464,15 @@ impl<D: Disk> Appender<D> {
     }
 
     /// Everything below was handed to the journal.
-    pub(crate) const fn given(&self) -> Offset {
+    pub(crate) const fn journaled(&self) -> Offset {
         self.given
     }
 
     /// End of the frames that are in immutable pages.
     pub(crate) fn submitted(&self) -> Offset {
-        let flying = self.in_flight.as_ref().map(|write| write.next);
-        let flying = flying.unwrap_or(self.written.offset);
-        flying.max(self.given)
+        let in_flight_end = self.in_flight.as_ref().map(|write| write.next);
+        let in_flight_end = in_flight_end.unwrap_or(self.written.offset);
+        in_flight_end.max(self.given)
     }
 
     /// Returns the last partial device block of the written data.
@@ -497,7 +497,7 @@ impl<D: Disk> Appender<D> {
 
     /// Returns the pending bytes that have not been handed to the journal.
     pub(crate) const fn volatile_bytes(&self) -> usize {
-        self.pending_bytes - self.given_bytes
+        self.pending_bytes - self.journaled_bytes
     }
 
     /// Bytes of memory held.
@@ -520,7 +520,7 @@ impl<D: Disk> Appender<D> {
             "the durable end must be between the synced and the accepted end"
         );
         assert!(
-            self.given_bytes <= self.pending_bytes,
+            self.journaled_bytes <= self.pending_bytes,
             "journaled bytes must be pending"
         );
         assert!(
@@ -536,21 +536,21 @@ impl<D: Disk> Appender<D> {
             return open;
         }
         if open.is_empty() {
-            return self.fresh(len);
+            return self.allocate_buffer(len);
         }
         if needed > GROW_BELOW {
             self.closed.push_back(open);
-            return self.fresh(len);
+            return self.allocate_buffer(len);
         }
-        let room = needed.max(open.bytes.as_ref().len() * 2);
-        let mut bytes = self.disk.buffer(room.next_multiple_of(BLOCK_LEN));
+        let capacity = needed.max(open.bytes.as_ref().len() * 2);
+        let mut bytes = self.disk.buffer(capacity.next_multiple_of(BLOCK_LEN));
         bytes.as_mut()[..open.len].copy_from_slice(&open.bytes.as_ref()[..open.len]);
         Buffer { bytes, ..open }
     }
 
     /// Allocates a buffer after the accepted data for a frame of `len` bytes. It is just large
     /// enough when the log is idle; otherwise it is sized from the most recent write.
-    fn fresh(&self, len: usize) -> Buffer<D::Buf> {
+    fn allocate_buffer(&self, len: usize) -> Buffer<D::Buf> {
         let LogPosition {
             segment,
             position,
@@ -559,14 +559,14 @@ impl<D: Disk> Appender<D> {
         let header_at = position.in_block();
         let filled = header_at + FRAME_HEADER_LEN;
         let busy = self.in_flight.is_some() || !self.closed.is_empty();
-        let likely = if busy {
+        let expected_len = if busy {
             (self.recent_len * 2).min(self.max_buffer)
         } else {
             0
         };
-        let room = (filled + len).max(likely).next_multiple_of(BLOCK_LEN);
+        let capacity = (filled + len).max(expected_len).next_multiple_of(BLOCK_LEN);
         Buffer {
-            bytes: self.disk.buffer(room),
+            bytes: self.disk.buffer(capacity),
             segment,
             start: position.block_floor(),
             header_at,

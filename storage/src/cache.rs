@@ -25,17 +25,17 @@ use std::rc::{Rc, Weak};
 
 /// Unrequested read-ahead data may use the cache size divided by this. The rest is for shared data
 /// and for reads that a client is waiting on.
-const AHEAD_PART: usize = 2;
+const READ_AHEAD_DIVISOR: usize = 2;
 
 /// A block that a read does not finish is cached only below the cache size divided by this.
-const UNFINISHED_PART: usize = 4;
+const UNFINISHED_DIVISOR: usize = 4;
 
 /// For each byte that was read ahead in vain, read-ahead pauses until readers have read this many.
 /// That bounds the waste when the cache cannot keep the data until its readers return.
 const PAUSE_PER_WASTED_BYTE: usize = 10;
 
 /// Remote data leaves the cache size divided by this to local blocks.
-const LOCAL_PART: usize = 4;
+const LOCAL_DIVISOR: usize = 4;
 
 /// The number of stretches evicted per call after the limit has been lowered.
 const EVICTIONS_PER_CALL: usize = 32;
@@ -86,22 +86,22 @@ impl<D: Disk> Stretch<D> {
 /// wasted.
 #[derive(Debug)]
 pub(crate) struct ReadAheadReservation {
-    all: Rc<Cell<usize>>,
+    total: Rc<Cell<usize>>,
     pause: Rc<Cell<usize>>,
     bytes: usize,
 }
 
 impl ReadAheadReservation {
     /// Releases the bytes because a reader has requested them.
-    fn redeem(mut self) {
+    fn release(mut self) {
         let bytes = std::mem::take(&mut self.bytes);
-        self.all.update(|it| it - bytes);
+        self.total.update(|it| it - bytes);
     }
 }
 
 impl Drop for ReadAheadReservation {
     fn drop(&mut self) {
-        self.all.update(|it| it - self.bytes);
+        self.total.update(|it| it - self.bytes);
         self.pause
             .update(|it| it + self.bytes * PAUSE_PER_WASTED_BYTE);
     }
@@ -113,16 +113,16 @@ pub(crate) struct Cache<D: Disk> {
     loading: RefCell<BTreeMap<BlockKey, Rc<Watch>>>,
     ahead: Rc<Cell<usize>>,
     /// The bytes that readers must read before read-ahead resumes.
-    ahead_pause: Rc<Cell<usize>>,
+    read_ahead_pause: Rc<Cell<usize>>,
     scanned: RefCell<Scanned<D>>,
     memory_pressure: Rc<MemoryPressureSignal>,
     limit: Cell<usize>,
     /// The bytes that remote data uses.
-    lent: Cell<usize>,
+    remote_bytes: Cell<usize>,
     /// The initial limit.
-    usual: usize,
+    initial_limit: usize,
     /// Bytes held beyond the initial limit.
-    above: Rc<Cell<usize>>,
+    excess_bytes: Rc<Cell<usize>>,
 }
 
 /// Stretches in the order in which they were first read to the end. Some may since have been
@@ -145,33 +145,33 @@ impl<D: Disk> Cache<D> {
             stretches: RefCell::new(Lru::new(limit as u64)),
             loading: RefCell::default(),
             ahead: Rc::default(),
-            ahead_pause: Rc::default(),
+            read_ahead_pause: Rc::default(),
             scanned: RefCell::new(Scanned {
                 stretches: VecDeque::new(),
                 bytes: 0,
-                part: ScannedPart::of(limit),
+                part: ScannedPart::for_limit(limit),
             }),
             memory_pressure,
             limit: Cell::new(limit),
-            lent: Cell::new(0),
-            usual: limit,
-            above: Rc::default(),
+            remote_bytes: Cell::new(0),
+            initial_limit: limit,
+            excess_bytes: Rc::default(),
         }
     }
 
     /// Returns the counter of bytes held beyond the initial limit. That memory is unavailable for
     /// other uses.
     pub(crate) fn above_initial_limit(&self) -> Rc<Cell<usize>> {
-        Rc::clone(&self.above)
+        Rc::clone(&self.excess_bytes)
     }
 
-    /// Modifies the cached stretches and updates `above`.
-    fn change<T>(&self, change: impl FnOnce(&mut Lru<BlockKey, Rc<Stretch<D>>>) -> T) -> T {
+    /// Modifies the cached stretches and updates `excess_bytes`.
+    fn update<T>(&self, change: impl FnOnce(&mut Lru<BlockKey, Rc<Stretch<D>>>) -> T) -> T {
         let mut stretches = self.stretches.borrow_mut();
         let changed = change(&mut stretches);
         let bytes = usize::try_from(stretches.weight()).expect("the data fits in memory");
-        self.above
-            .set((bytes + self.lent.get()).saturating_sub(self.usual));
+        self.excess_bytes
+            .set((bytes + self.remote_bytes.get()).saturating_sub(self.initial_limit));
         changed
     }
 
@@ -186,13 +186,13 @@ impl<D: Disk> Cache<D> {
     }
 
     /// Returns the bytes that remote data may use.
-    pub(crate) fn lendable(&self) -> usize {
-        self.limit.get() - self.limit.get() / LOCAL_PART
+    pub(crate) fn remote_limit(&self) -> usize {
+        self.limit.get() - self.limit.get() / LOCAL_DIVISOR
     }
 
     /// Sets the bytes that remote data uses.
-    pub(crate) fn lend(&self, bytes: usize) {
-        self.lent.set(bytes);
+    pub(crate) fn set_remote_bytes(&self, bytes: usize) {
+        self.remote_bytes.set(bytes);
         self.stretches
             .borrow_mut()
             .set_limit(self.local_limit() as u64);
@@ -204,12 +204,12 @@ impl<D: Disk> Cache<D> {
     }
 
     fn local_limit(&self) -> usize {
-        self.limit.get() - self.lent.get().min(self.lendable())
+        self.limit.get() - self.remote_bytes.get().min(self.remote_limit())
     }
 
     /// Evicts some stretches that exceed the limit. Returns whether more may need to be evicted.
     pub(crate) fn trim(&self) -> bool {
-        self.change(|stretches| (0..EVICTIONS_PER_CALL).all(|_| stretches.trim()))
+        self.update(|stretches| (0..EVICTIONS_PER_CALL).all(|_| stretches.trim()))
     }
 
     /// Returns a stretch that holds the block up to `end`.
@@ -221,26 +221,26 @@ impl<D: Disk> Cache<D> {
     /// Records that a reader with a limit of `max_bytes` has read a stretch up to `next`. With a
     /// small limit it needs the stretch for many more reads, so the reservation lasts until then.
     pub(crate) fn record_use(&self, stretch: &Rc<Stretch<D>>, next: Offset, max_bytes: usize) {
-        let is_passed = stretch.ends_at(next);
-        if (is_passed || max_bytes >= stretch.page.as_ref().len() / 2)
+        let is_fully_read = stretch.ends_at(next);
+        if (is_fully_read || max_bytes >= stretch.page.as_ref().len() / 2)
             && let Some(reservation) = stretch.ahead.take()
         {
-            reservation.redeem();
+            reservation.release();
         }
-        if is_passed {
-            self.passed(stretch);
+        if is_fully_read {
+            self.record_pass(stretch);
         }
     }
 
     /// Returns whether a block that is read only in part can stay until its reader returns.
     pub(crate) fn has_room_for_unfinished(&self, block_len: usize) -> bool {
         let loading = (self.loading.borrow().len() + 1) * block_len;
-        self.bytes() + loading as u64 <= (self.local_limit() / UNFINISHED_PART) as u64
+        self.bytes() + loading as u64 <= (self.local_limit() / UNFINISHED_DIVISOR) as u64
     }
 
     /// Counts bytes that a reader has read towards the end of a pause of read-ahead.
     pub(crate) fn count_read(&self, bytes: usize) {
-        self.ahead_pause.update(|it| it.saturating_sub(bytes));
+        self.read_ahead_pause.update(|it| it.saturating_sub(bytes));
     }
 
     /// Whether the block is cached up to `end` or is being loaded. Does not affect the LRU order.
@@ -279,16 +279,22 @@ impl<D: Disk> Cache<D> {
     /// Reserves `bytes` for read-ahead. Returns `None` if too much read-ahead data is still
     /// unrequested, because more would evict that data before it is used, or if read-ahead is paused.
     pub(crate) fn reserve_ahead(&self, bytes: usize) -> Option<ReadAheadReservation> {
-        let all = self.ahead.get() + bytes;
-        (all <= self.local_limit() / AHEAD_PART && self.ahead_pause.get() == 0).then(|| {
-            self.ahead.set(all);
-            let (all, pause) = (Rc::clone(&self.ahead), Rc::clone(&self.ahead_pause));
-            ReadAheadReservation { all, pause, bytes }
-        })
+        let total = self.ahead.get() + bytes;
+        (total <= self.local_limit() / READ_AHEAD_DIVISOR && self.read_ahead_pause.get() == 0).then(
+            || {
+                self.ahead.set(total);
+                let (total, pause) = (Rc::clone(&self.ahead), Rc::clone(&self.read_ahead_pause));
+                ReadAheadReservation {
+                    total,
+                    pause,
+                    bytes,
+                }
+            },
+        )
     }
 
     /// Records that a reader has reached the end of a stretch.
-    fn passed(&self, stretch: &Rc<Stretch<D>>) {
+    fn record_pass(&self, stretch: &Rc<Stretch<D>>) {
         stretch.passes.set(stretch.passes.get() + 1);
         if stretch.passes.get() > 1 {
             return;
@@ -303,24 +309,24 @@ impl<D: Disk> Cache<D> {
             let (oldest, bytes) = oldest.expect("the byte count is the sum of the cached ranges");
             scanned.bytes -= bytes;
             if let Some(oldest) = oldest.upgrade().filter(|oldest| oldest.passes.get() == 1) {
-                self.change(|stretches| stretches.remove(&oldest.key));
+                self.update(|stretches| stretches.remove(&oldest.key));
                 scanned.part.record_eviction(oldest.key, oldest.blocks);
             }
         }
     }
 
     /// Evicts the blocks of one segment.
-    pub(crate) fn forget_segment(&self, segment: SegmentKey) {
-        self.forget(segment, segment);
+    pub(crate) fn evict_segment(&self, segment: SegmentKey) {
+        self.evict(segment, segment);
     }
 
     /// Evicts the blocks of a log.
-    pub(crate) fn forget_log(&self, log: u64) {
+    pub(crate) fn evict_log(&self, log: u64) {
         let (first, last) = SegmentKey::all_of(log).into_inner();
-        self.forget(first, last);
+        self.evict(first, last);
     }
 
-    fn forget(&self, first: SegmentKey, last: SegmentKey) {
+    fn evict(&self, first: SegmentKey, last: SegmentKey) {
         let first = BlockKey {
             segment: first,
             number: 0,
@@ -329,7 +335,7 @@ impl<D: Disk> Cache<D> {
             segment: last,
             number: usize::MAX,
         };
-        self.change(|stretches| stretches.remove_range(first..=last));
+        self.update(|stretches| stretches.remove_range(first..=last));
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -347,7 +353,7 @@ pub(crate) struct Loading<D: Disk> {
 }
 
 impl<D: Disk> Loading<D> {
-    pub(crate) fn done(self, stretch: Rc<Stretch<D>>) {
+    pub(crate) fn complete(self, stretch: Rc<Stretch<D>>) {
         let bytes = stretch.page.as_ref().len();
         if self
             .cache
@@ -360,7 +366,7 @@ impl<D: Disk> Loading<D> {
         }
         let first = self.first;
         self.cache
-            .change(|stretches| stretches.insert(first, stretch, bytes as u64));
+            .update(|stretches| stretches.insert(first, stretch, bytes as u64));
     }
 }
 
@@ -414,7 +420,7 @@ mod tests {
             ahead: Cell::default(),
             passes: Cell::default(),
         });
-        loading.done(Rc::clone(&stretch));
+        loading.complete(Rc::clone(&stretch));
         stretch
     }
 
@@ -431,8 +437,8 @@ mod tests {
         let cache = cache();
         load(&cache, 2..5);
         load(&cache, 7..8);
-        let there: Vec<usize> = (0..10).filter(|&n| is_present(&cache, n)).collect();
-        assert_eq!(there, [2, 3, 4, 7]);
+        let cached: Vec<usize> = (0..10).filter(|&n| is_present(&cache, n)).collect();
+        assert_eq!(cached, [2, 3, 4, 7]);
         assert!(cache.find(key(7), end_of(8)).is_none(), "it has grown");
         let mut other = key(3);
         other.segment.log = 2;
@@ -454,13 +460,13 @@ mod tests {
     fn blocks_read_once_are_evicted_early() {
         let cache = cache();
         let shared = load(&cache, 0..1);
-        cache.passed(&shared);
-        cache.passed(&shared);
+        cache.record_pass(&shared);
+        cache.record_pass(&shared);
         for number in 1..60 {
-            cache.passed(&load(&cache, number..number + 1));
+            cache.record_pass(&load(&cache, number..number + 1));
         }
-        let kept: Vec<usize> = (0..60).filter(|&n| is_present(&cache, n)).collect();
-        assert_eq!(kept, [0, 52, 53, 54, 55, 56, 57, 58, 59]);
+        let cached: Vec<usize> = (0..60).filter(|&n| is_present(&cache, n)).collect();
+        assert_eq!(cached, [0, 52, 53, 54, 55, 56, 57, 58, 59]);
         assert_eq!(cache.bytes(), 9 * BLOCK_LEN as u64);
     }
 
@@ -473,11 +479,11 @@ mod tests {
         stretch.ahead.set(half);
         assert!(cache.reserve_ahead(1).is_none());
         cache.record_use(&stretch, Offset::ZERO, BLOCK_LEN);
-        let again = cache.reserve_ahead(LIMIT / 2);
+        let second = cache.reserve_ahead(LIMIT / 2);
         let stretch = load(&cache, 1..2);
-        stretch.ahead.set(again);
+        stretch.ahead.set(second);
         drop(stretch);
-        cache.forget_log(1);
+        cache.evict_log(1);
         assert_eq!(cache.ahead.get(), 0);
     }
 
@@ -488,7 +494,7 @@ mod tests {
         load(&cache, 1..65);
         for number in 100..100 + PAUSE_PER_WASTED_BYTE {
             assert!(cache.reserve_ahead(1).is_none());
-            cache.passed(&load(&cache, number..number + 1));
+            cache.record_pass(&load(&cache, number..number + 1));
         }
         assert!(cache.reserve_ahead(1).is_some());
     }

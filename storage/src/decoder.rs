@@ -11,7 +11,7 @@ pub enum DecodeError {
     Checksum,
     /// The input is truncated.
     #[error("the data ends too early")]
-    Short,
+    Truncated,
     /// The checksum matches, but the content is inconsistent.
     #[error("the content is inconsistent: {0}")]
     Content(&'static str),
@@ -28,9 +28,12 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn bytes(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(DecodeError::Short)?;
+        let (bytes, rest) = self
+            .rest
+            .split_at_checked(len)
+            .ok_or(DecodeError::Truncated)?;
         self.rest = rest;
-        Ok(taken)
+        Ok(bytes)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
@@ -64,9 +67,9 @@ impl<'a> Decoder<'a> {
     /// input so that reserving memory for them is safe.
     pub(crate) fn count(&mut self, item_len: usize) -> Result<usize, DecodeError> {
         let count = self.u32()? as usize;
-        let bytes = count.checked_mul(item_len).ok_or(DecodeError::Short)?;
+        let bytes = count.checked_mul(item_len).ok_or(DecodeError::Truncated)?;
         if bytes > self.rest.len() {
-            return Err(DecodeError::Short);
+            return Err(DecodeError::Truncated);
         }
         Ok(count)
     }

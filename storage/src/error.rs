@@ -1,7 +1,7 @@
 //! The error types of log operations.
 
 use crate::disk::DiskError;
-use crate::lost_file::Lost;
+use crate::lost_file::LostRange;
 use crate::position::Position;
 use crate::producers::{MarkerError, SequenceError};
 use millrace_model::{ErrorCode, LeaderEpoch, Offset, ProduceError};
@@ -42,7 +42,7 @@ pub enum LogProblem {
     Damaged(Rc<str>),
     /// Records were damaged and are skipped.
     #[error("the records from offset {} to {} were damaged and are skipped", .0.from, .0.to.0 - 1)]
-    Lost(Lost),
+    Lost(LostRange),
 }
 
 /// The reason why an append was rejected. The log is unchanged.

@@ -69,14 +69,14 @@ impl<D: Disk> Files<D> {
     }
 
     /// Whether more than half of the allowed number of files are open.
-    pub(crate) fn are_many(&self) -> bool {
+    pub(crate) fn is_over_half_full(&self) -> bool {
         let open = self.open.borrow();
         open.weight() > open.limit() / 2
     }
 
     /// The segment's file, if it is open.
-    pub(crate) fn find(&self, key: SegmentKey, how: Use) -> Option<Rc<D::File>> {
-        self.open.borrow_mut().find(&(key, how))
+    pub(crate) fn find(&self, key: SegmentKey, access: Use) -> Option<Rc<D::File>> {
+        self.open.borrow_mut().find(&(key, access))
     }
 
     /// Opens and caches a segment's file that [`Self::find`] has not found.
@@ -84,13 +84,13 @@ impl<D: Disk> Files<D> {
         &self,
         disk: &D,
         key: SegmentKey,
-        how: Use,
+        access: Use,
         path: &Path,
     ) -> Result<Rc<D::File>, DiskError> {
-        let file = Rc::new(disk.open(path, how.mode()).await?);
+        let file = Rc::new(disk.open(path, access.mode()).await?);
         self.open
             .borrow_mut()
-            .insert((key, how), Rc::clone(&file), 1);
+            .insert((key, access), Rc::clone(&file), 1);
         Ok(file)
     }
 
@@ -100,13 +100,13 @@ impl<D: Disk> Files<D> {
         let mut open = self.open.borrow_mut();
         [Use::Read, Use::WriteEach, Use::WriteOnSync]
             .into_iter()
-            .filter_map(|how| open.remove(&(key, how)))
+            .filter_map(|access| open.remove(&(key, access)))
             .any(|file| Rc::strong_count(&file) > 1)
     }
 
     /// Drops the segment's cached handle for one access mode.
-    pub(crate) fn close_use(&self, key: SegmentKey, how: Use) {
-        self.open.borrow_mut().remove(&(key, how));
+    pub(crate) fn close_handle(&self, key: SegmentKey, access: Use) {
+        self.open.borrow_mut().remove(&(key, access));
     }
 
     /// Closes all files of a log.

@@ -30,13 +30,17 @@ pub(crate) struct Damage {
     pub(crate) epoch: LeaderEpoch,
     /// Whether the filler must start with a write header because no earlier write covers this
     /// position.
-    pub(crate) begins_write: bool,
+    pub(crate) needs_write_header: bool,
 }
 
 impl Damage {
     /// Whether the filler for `offsets` fits in `len` bytes.
-    pub(crate) fn fits(len: usize, offsets: &Range<Offset>, begins_write: bool) -> bool {
-        let head = if begins_write { FRAME_HEADER_LEN } else { 0 };
+    pub(crate) fn fits(len: usize, offsets: &Range<Offset>, needs_write_header: bool) -> bool {
+        let head = if needs_write_header {
+            FRAME_HEADER_LEN
+        } else {
+            0
+        };
         let frames = frames_for(offsets);
         match len.checked_sub(head + frames * EMPTY_FRAME_LEN) {
             // Without a frame, only a multiple of the header length can be filled.
@@ -60,7 +64,7 @@ fn frames_for(offsets: &Range<Offset>) -> usize {
 pub(crate) struct Filler {
     head: Vec<u8>,
     /// The write header that is repeated after `head`.
-    rest: [u8; FRAME_HEADER_LEN],
+    repeated_header: [u8; FRAME_HEADER_LEN],
 }
 
 impl Filler {
@@ -87,14 +91,14 @@ impl Filler {
             header.seal(seed)
         };
         let mut head = Vec::new();
-        if damage.begins_write {
+        if damage.needs_write_header {
             head.extend(write(offsets.start));
         }
         let frames = frames_for(offsets);
         // The last frame absorbs the remainder that write headers cannot fill.
-        let odd = (len - head.len() - frames * EMPTY_FRAME_LEN) % FRAME_HEADER_LEN;
+        let remainder = (len - head.len() - frames * EMPTY_FRAME_LEN) % FRAME_HEADER_LEN;
         let mut from = offsets.start;
-        for left in (0..frames).rev() {
+        for remaining in (0..frames).rev() {
             let next = Offset((from.0 + OFFSETS_PER_FRAME).min(offsets.end.0));
             let frame = EmptyFrame {
                 base: from,
@@ -103,29 +107,29 @@ impl Filler {
                 append_timestamp: now,
                 producer: None,
             };
-            let more = if left == 0 { odd } else { 0 };
-            head.extend(longer(frame.encode(seed).to_vec(), more, seed));
+            let padding = if remaining == 0 { remainder } else { 0 };
+            head.extend(padded(frame.encode(seed).to_vec(), padding, seed));
             from = next;
         }
         Self {
             head,
-            rest: write(offsets.end),
+            repeated_header: write(offsets.end),
         }
     }
 
-    /// Fills `room` with the filler bytes that start `at` bytes into the damaged range.
-    pub(crate) fn copy(&self, at: usize, room: &mut [u8]) {
-        for (at, byte) in (at..).zip(room) {
+    /// Fills `buffer` with the filler bytes that start `at` bytes into the damaged range.
+    pub(crate) fn copy(&self, at: usize, buffer: &mut [u8]) {
+        for (at, byte) in (at..).zip(buffer) {
             *byte = match self.head.get(at) {
                 Some(byte) => *byte,
-                None => self.rest[(at - self.head.len()) % FRAME_HEADER_LEN],
+                None => self.repeated_header[(at - self.head.len()) % FRAME_HEADER_LEN],
             };
         }
     }
 }
 
 /// Returns empty frames that cover the lost offsets between a log's end and the data that follows.
-pub(crate) fn over(
+pub(crate) fn covering_frames(
     offsets: Range<Offset>,
     epoch: LeaderEpoch,
     append_timestamp: Timestamp,
@@ -147,15 +151,15 @@ pub(crate) fn over(
     frames
 }
 
-/// Extends an empty frame's batch with `more` zero bytes. This is safe because readers stop after
+/// Extends an empty frame's batch with `padding` zero bytes. This is safe because readers stop after
 /// the last record.
-fn longer(mut frame: Vec<u8>, more: usize, seed: u32) -> Vec<u8> {
-    if more == 0 {
+fn padded(mut frame: Vec<u8>, padding: usize, seed: u32) -> Vec<u8> {
+    if padding == 0 {
         return frame;
     }
     let header = FrameHeader::parse(&frame, seed).expect("the frame was just built");
-    let batch_len = header.batch_len as usize + more;
-    frame.resize(frame.len() + more, 0);
+    let batch_len = header.batch_len as usize + padding;
+    frame.resize(frame.len() + padding, 0);
     let batch = &mut frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch_len];
     let declared = (batch_len - BATCH_LENGTH_AT - 4) as u32;
     batch[BATCH_LENGTH_AT..BATCH_LENGTH_AT + 4].copy_from_slice(&declared.to_be_bytes());
@@ -175,14 +179,14 @@ mod tests {
     use super::*;
     use crate::scan::{Item, Scanner, Step};
 
-    fn pass(len: usize, offsets: Range<u64>, begins_write: bool) {
+    fn assert_scannable(len: usize, offsets: Range<u64>, needs_write_header: bool) {
         let offsets = Offset(offsets.start)..Offset(offsets.end);
-        assert!(Damage::fits(len, &offsets, begins_write));
+        assert!(Damage::fits(len, &offsets, needs_write_header));
         let damage = Damage {
             bytes: Position(4096)..Position(4096 + len as u64),
             offsets: offsets.clone(),
             epoch: LeaderEpoch(3),
-            begins_write,
+            needs_write_header,
         };
         let filler = Filler::new(&damage, 9, 1 << 20, Timestamp(5));
         let mut bytes = vec![0; len];
@@ -190,9 +194,9 @@ mod tests {
             let to = len.min(at + 48);
             filler.copy(at, &mut bytes[at..to]);
         }
-        let mut scanner = match begins_write {
+        let mut scanner = match needs_write_header {
             true => Scanner::new(9, offsets.start),
-            false => Scanner::inside(9, Position::ZERO, offsets.start),
+            false => Scanner::starting_at(9, Position::ZERO, offsets.start),
         };
         let mut records = 0;
         while scanner.position().0 < len as u64 {
@@ -213,12 +217,12 @@ mod tests {
     #[test]
     fn filler_covers_every_damage_length() {
         for len in (128..1024).step_by(FRAME_ALIGN) {
-            pass(len, 7..8, false);
-            pass(len + 64, 7..107, true);
+            assert_scannable(len, 7..8, false);
+            assert_scannable(len + 64, 7..107, true);
         }
-        pass(64, 7..7, true);
-        pass(128, 7..7, true);
-        pass(4096, 1..1 + 3 * OFFSETS_PER_FRAME, true);
+        assert_scannable(64, 7..7, true);
+        assert_scannable(128, 7..7, true);
+        assert_scannable(4096, 1..1 + 3 * OFFSETS_PER_FRAME, true);
         assert!(!Damage::fits(112, &(Offset(1)..Offset(2)), false));
         assert!(!Damage::fits(80, &(Offset(1)..Offset(1)), true));
     }

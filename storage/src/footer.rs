@@ -23,7 +23,7 @@ pub(crate) const TRANSACTIONS_MAGIC: u32 = u32::from_le_bytes(*b"MRX2");
 pub(crate) const TRAILER_MAGIC: u32 = u32::from_le_bytes(*b"MRT1");
 
 /// The position where the checksummed part of a footer or trailer begins.
-const SEALED_FROM: usize = 8;
+const CHECKSUMMED_FROM: usize = 8;
 
 /// The longest footer that is read: 256 MiB, above what any legal segment needs.
 pub(crate) const MAX_FOOTER_LEN: u32 = 256 << 20;
@@ -89,7 +89,7 @@ impl Footer {
         base: Offset,
         next: Offset,
     ) -> Result<Self, DecodeError> {
-        let len = Decoder::new(bytes.get(8..).ok_or(DecodeError::Short)?).u32()? as usize;
+        let len = Decoder::new(bytes.get(8..).ok_or(DecodeError::Truncated)?).u32()? as usize;
         let magic = Decoder::new(bytes).u32()?;
         if ![FOOTER_MAGIC, TRANSACTIONS_MAGIC].contains(&magic) {
             return Err(DecodeError::Magic);
@@ -97,7 +97,7 @@ impl Footer {
         let body = bytes
             .get(..len)
             .filter(|b| b.len() >= FIXED_LEN)
-            .ok_or(DecodeError::Short)?;
+            .ok_or(DecodeError::Truncated)?;
         check_seal(body, magic, seed)?;
         if bytes[len..].iter().any(|&byte| byte != 0) {
             return Err(DecodeError::Content("the footer's padding is not zero"));
@@ -119,7 +119,7 @@ impl Footer {
         let fits = index.saturating_mul(INDEX_ENTRY_LEN) <= from.remaining()
             && epochs.saturating_mul(EPOCH_LEN) <= from.remaining();
         if !fits {
-            return Err(DecodeError::Short);
+            return Err(DecodeError::Truncated);
         }
         let entries = (0..index)
             .map(|_| index_entry(from))
@@ -186,7 +186,7 @@ impl Trailer {
 
     /// Encodes the trailer as one device block.
     pub(crate) fn encode(&self, seed: u32) -> Vec<u8> {
-        let mut out = vec![0; SEALED_FROM];
+        let mut out = vec![0; CHECKSUMMED_FROM];
         out.extend(self.base.0.to_le_bytes());
         out.extend(self.next.0.to_le_bytes());
         out.extend(self.data_end.0.to_le_bytes());
@@ -213,10 +213,10 @@ impl Trailer {
         file_len: u64,
     ) -> Result<Self, DecodeError> {
         if block.len() != BLOCK_LEN {
-            return Err(DecodeError::Short);
+            return Err(DecodeError::Truncated);
         }
         check_seal(block, TRAILER_MAGIC, seed)?;
-        let mut from = Decoder::new(&block[SEALED_FROM..]);
+        let mut from = Decoder::new(&block[CHECKSUMMED_FROM..]);
         let trailer = Self {
             base: Offset(from.u64()?),
             next: Offset(from.u64()?),
@@ -243,14 +243,14 @@ impl Trailer {
         }
         let block = BLOCK_LEN as u64;
         let (data_end, at) = (self.data_end.0, self.footer_at.0);
-        let ends = at
+        let end = at
             .checked_add(u64::from(self.footer_len))
             .and_then(|e| e.checked_add(block));
         let placed = at % block == 0
             && data_end <= at
             && at - data_end < block
             && self.footer_len <= MAX_FOOTER_LEN
-            && ends == Some(file_len);
+            && end == Some(file_len);
         if !placed {
             return Err(DecodeError::Content("the trailer does not fit the file"));
         }
@@ -306,9 +306,9 @@ pub(crate) fn epoch_start(from: &mut Decoder<'_>) -> Result<EpochStart, DecodeEr
 
 /// Writes magic and checksum into the first eight bytes.
 pub(crate) fn seal(bytes: &mut [u8], magic: u32, seed: u32) {
-    let checksum = crc32c::crc32c_append(seed, &bytes[SEALED_FROM..]);
+    let checksum = crc32c::crc32c_append(seed, &bytes[CHECKSUMMED_FROM..]);
     bytes[..4].copy_from_slice(&magic.to_le_bytes());
-    bytes[4..SEALED_FROM].copy_from_slice(&checksum.to_le_bytes());
+    bytes[4..CHECKSUMMED_FROM].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// Verifies the magic and checksum written by [`seal`].
@@ -318,7 +318,7 @@ pub(crate) fn check_seal(bytes: &[u8], magic: u32, seed: u32) -> Result<(), Deco
         return Err(DecodeError::Magic);
     }
     let checksum = from.u32()?;
-    match crc32c::crc32c_append(seed, &bytes[SEALED_FROM..]) == checksum {
+    match crc32c::crc32c_append(seed, &bytes[CHECKSUMMED_FROM..]) == checksum {
         true => Ok(()),
         false => Err(DecodeError::Checksum),
     }
@@ -334,8 +334,8 @@ mod tests {
 
     fn footer() -> Footer {
         let mut index = Index::default();
-        index.boundary(Position::ZERO, Offset(5));
-        index.cover(Timestamp(77));
+        index.record_boundary(Position::ZERO, Offset(5));
+        index.record_timestamp(Timestamp(77));
         let mut epochs = LeaderEpochs::default();
         epochs.assign(LeaderEpoch(2), Offset(5));
         Footer {

@@ -14,20 +14,20 @@ pub(crate) struct Run {
 
 impl Run {
     /// Returns the whole frames of this run, starting with the one that contains `from` and ending
-    /// at or before `below`. The result is limited to `max_bytes`, except that `at_least_one`
+    /// at or before `end_offset`. The result is limited to `max_bytes`, except that `at_least_one`
     /// always allows the first frame.
-    pub(crate) fn part(
+    pub(crate) fn slice(
         &self,
         bytes: &[u8],
         from: Offset,
-        below: Offset,
+        end_offset: Offset,
         max_bytes: usize,
         at_least_one: bool,
     ) -> Option<Self> {
-        if from >= self.next || self.base >= below {
+        if from >= self.next || self.base >= end_offset {
             return None;
         }
-        if from <= self.base && self.next <= below && self.range.len() <= max_bytes {
+        if from <= self.base && self.next <= end_offset && self.range.len() <= max_bytes {
             return Some(self.clone());
         }
         let mut part = Self {
@@ -48,7 +48,7 @@ impl Run {
             }
             let first = part.range.is_empty() && at_least_one;
             let fits = frame_end - part.range.start <= max_bytes;
-            if frame.next > below || !(fits || first) {
+            if frame.next > end_offset || !(fits || first) {
                 break;
             }
             part.range.end = frame_end;
@@ -63,7 +63,7 @@ impl Run {
     pub(crate) fn behind(self, bytes: &[u8], end: Option<Offset>) -> Option<Self> {
         match end {
             Some(end) if end > self.base => {
-                self.part(bytes, end, Offset(u64::MAX), usize::MAX, true)
+                self.slice(bytes, end, Offset(u64::MAX), usize::MAX, true)
             }
             _ => Some(self),
         }
@@ -127,7 +127,7 @@ pub(crate) fn first_len(bytes: &[u8]) -> usize {
 }
 
 /// Iterates over the frames of a validated run.
-pub(crate) fn each(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn iter_frames(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
             return None;

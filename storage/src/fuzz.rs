@@ -55,9 +55,9 @@ pub fn start_file(bytes: &[u8]) {
 
 /// Fuzzes the producer snapshot decoder.
 pub fn producer_snapshot(bytes: &[u8]) {
-    if let Ok(known) = producers::decode(bytes) {
+    if let Ok(decoded) = producers::decode(bytes) {
         let mut round_tripped = Vec::new();
-        producers::encode(&known, &mut round_tripped);
+        producers::encode(&decoded, &mut round_tripped);
         assert_eq!(
             round_tripped.len(),
             bytes.len(),
@@ -76,7 +76,7 @@ pub fn segment(bytes: &[u8]) {
         };
         match scanner.step(window, true) {
             Step::Item(at, _) => assert!(at == before && scanner.position() > before),
-            Step::Need(_) => unreachable!("the scanner has reached the end of its input"),
+            Step::NeedBytes(_) => unreachable!("the scanner has reached the end of its input"),
             Step::Stop(_) => return,
         }
     }
@@ -97,10 +97,10 @@ mod tests {
             let bytes = numbers.iter().flat_map(|number| number.to_le_bytes());
             bytes.collect::<Vec<u8>>()
         };
-        let none = u32::MAX;
+        let absent = u32::MAX;
         let batch = words(&[0, 4, 5, 0, 10, 0, 1_000, 0]);
-        let open = words(&[7, 0, 1 << 16, none, 5, 0, none, none]);
-        let ended = words(&[8, 0, 1, 3, none, none, 9, 0]);
+        let open = words(&[7, 0, 1 << 16, absent, 5, 0, absent, absent]);
+        let ended = words(&[8, 0, 1, 3, absent, absent, 9, 0]);
         let snapshot = [
             b"MRP2".to_vec(),
             words(&[2, 1]),
@@ -116,18 +116,18 @@ mod tests {
 
     #[test]
     fn mutations_of_transaction_state() {
-        let [snapshot, whole] = with_transactions();
+        let [snapshot, footer_bytes] = with_transactions();
         assert!(
             producers::decode(&snapshot).is_ok(),
             "a valid one to begin with"
         );
-        let whole = seal(*b"MRX2", &whole);
-        let read = Footer::decode(&whole, SEED, Offset(0), Offset(0));
+        let footer_bytes = seal(*b"MRX2", &footer_bytes);
+        let read = Footer::decode(&footer_bytes, SEED, Offset(0), Offset(0));
         assert!(read.is_ok(), "{read:?}");
         let mut rng = fastrand::Rng::with_seed(2);
         for _ in 0..20_000 {
-            let (mut snapshot, mut whole) = (snapshot.clone(), whole[8..].to_vec());
-            for bytes in [&mut snapshot, &mut whole] {
+            let (mut snapshot, mut footer_bytes) = (snapshot.clone(), footer_bytes[8..].to_vec());
+            for bytes in [&mut snapshot, &mut footer_bytes] {
                 for _ in 0..rng.usize(1..4) {
                     let at = rng.usize(..bytes.len());
                     bytes[at] = *rng.choice(&[0, 1, 4, 0x7f, 0xff, bytes[at] ^ 1]).unwrap();
@@ -137,7 +137,7 @@ mod tests {
                 }
             }
             producer_snapshot(&snapshot);
-            footer(&seal(*b"MRX2", &whole));
+            footer(&seal(*b"MRX2", &footer_bytes));
         }
     }
 

@@ -31,7 +31,7 @@ impl<D: Disk> Storage<D> {
         shard: ShardId,
         owns: impl Fn(LogId) -> bool,
     ) -> HighWatermarks {
-        let (dir, mut all) = (self.shared.root.join(DIRECTORY), HighWatermarks::new());
+        let (dir, mut merged) = (self.shared.root.join(DIRECTORY), HighWatermarks::new());
         for entry in self.shared.disk.list(&dir).await.unwrap_or_default() {
             let Ok(writer) = entry.name.parse().map(ShardId) else {
                 continue;
@@ -45,11 +45,11 @@ impl<D: Disk> Storage<D> {
                 .into_iter()
                 .filter(|(log, _)| writer == shard || owns(*log))
             {
-                let known = all.entry(log).or_default();
-                *known = offset.max(*known);
+                let current = merged.entry(log).or_default();
+                *current = offset.max(*current);
             }
         }
-        all
+        merged
     }
 
     /// Replaces a shard's entries. After a crash, the file has either the old or the new ones.

@@ -48,10 +48,10 @@ impl Index {
     /// strictly increase and the first position is 0.
     pub(crate) fn from_entries(entries: Vec<IndexEntry>) -> Option<Self> {
         let first_at_start = entries.first().is_none_or(|e| e.position == Position::ZERO);
-        let rising = entries
+        let is_increasing = entries
             .windows(2)
             .all(|w| w[0].position < w[1].position && w[0].offset < w[1].offset);
-        (first_at_start && rising).then(|| Self {
+        (first_at_start && is_increasing).then(|| Self {
             entries,
             transactions: SegmentTransactions::default(),
         })
@@ -67,7 +67,7 @@ impl Index {
 
     /// Records that a write header or frame begins at `position`. `offset` is the first record at
     /// or after it.
-    pub(crate) fn boundary(&mut self, position: Position, offset: Offset) {
+    pub(crate) fn record_boundary(&mut self, position: Position, offset: Offset) {
         let due = self.entries.last().is_none_or(|last| {
             offset > last.offset && position.since(last.position) >= BLOCK_SPACING
         });
@@ -82,7 +82,7 @@ impl Index {
     }
 
     /// Records that the last block contains a record with this timestamp.
-    pub(crate) fn cover(&mut self, timestamp: Timestamp) {
+    pub(crate) fn record_timestamp(&mut self, timestamp: Timestamp) {
         let last = self
             .entries
             .last_mut()
@@ -158,8 +158,8 @@ mod tests {
         let mut index = Index::default();
         let mut at = Position::ZERO;
         for (n, &timestamp) in timestamps.iter().enumerate() {
-            index.boundary(at, Offset(n as u64 * 10));
-            index.cover(Timestamp(timestamp));
+            index.record_boundary(at, Offset(n as u64 * 10));
+            index.record_timestamp(Timestamp(timestamp));
             at = at.plus(64 * K);
         }
         (index, at)
@@ -168,12 +168,12 @@ mod tests {
     #[test]
     fn entries_are_one_block_apart() {
         let (index, _) = filled(&[1, 2, 3, 4, 5]);
-        let places: Vec<_> = index
+        let positions: Vec<_> = index
             .entries()
             .iter()
             .map(|e| (e.offset.0, e.position.0))
             .collect();
-        assert_eq!(places, [(0, 0), (20, 128 << 10), (40, 256 << 10)]);
+        assert_eq!(positions, [(0, 0), (20, 128 << 10), (40, 256 << 10)]);
     }
 
     #[test]
@@ -193,8 +193,8 @@ mod tests {
         assert!(written < end);
         let block = index.block_of(Offset(25), written).unwrap();
         assert_eq!((block.number, block.end), (1, written));
-        let behind = index.block(2, written).unwrap();
-        assert!(behind.end < behind.start, "none of it is written");
+        let unwritten = index.block(2, written).unwrap();
+        assert!(unwritten.end < unwritten.start, "none of it is written");
     }
 
     #[test]

@@ -60,10 +60,10 @@ pub(crate) fn start_marker_name(start: Offset) -> String {
 }
 
 /// The suffix of an empty file in a log that is newer than the removal with that metadata index.
-pub(crate) const KEPT_SUFFIX: &str = ".kept";
+pub(crate) const KEEP_MARKER_SUFFIX: &str = ".kept";
 
-pub(crate) fn kept_name(index: u64) -> String {
-    format!("{index:0OFFSET_DIGITS$}{KEPT_SUFFIX}")
+pub(crate) fn keep_marker_name(index: u64) -> String {
+    format!("{index:0OFFSET_DIGITS$}{KEEP_MARKER_SUFFIX}")
 }
 
 /// The checkpoint of the active segment. Every release removes files with this suffix before it

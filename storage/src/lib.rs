@@ -60,9 +60,9 @@ pub use limits::{ReaderMemory, StorageLimits};
 pub use log::{
     Appended, Backlog, Block, CacheLoan, CopiedMove, CopyRequest, FrameRun, Log, LogEnds, LogMove,
     LogStats, MAX_WRITE_DELAY, Maintained, MoveProgress, PausedMove, ReplicaSource, Replicas,
-    SetAside, TieredStart,
+    TieredStart, TruncationBackup,
 };
-pub use lost_file::Lost;
+pub use lost_file::LostRange;
 pub use millrace_model::EpochStart;
 pub use position::Position;
 pub use producers::{
@@ -72,4 +72,4 @@ pub use producers::{
 pub use replica_run::{ReplicaError, ReplicaRun};
 pub use retention::DeletionCause;
 pub use scan::{FrameSummary, Item, Stop};
-pub use storage::{Copies, LayoutUpgrade, RecoveryReport, Spawner, Storage, StorageStats};
+pub use storage::{LayoutUpgrade, RecoveryReport, ReplicaCount, Spawner, Storage, StorageStats};

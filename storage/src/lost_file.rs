@@ -22,7 +22,7 @@ pub(crate) const MAX_LOST_FILE_LEN: u64 = 4 << 20;
 
 /// A range of unreadable records that were skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostRange {
     /// The first offset that is lost.
     pub from: Offset,
     /// The offset after the last.
@@ -38,21 +38,21 @@ pub struct Lost {
 }
 
 /// Encodes the whole file.
-pub(crate) fn encode(lost: &[Lost], seed: u32) -> Vec<u8> {
+pub(crate) fn encode(lost: &[LostRange], seed: u32) -> Vec<u8> {
     let len = HEAD_LEN + lost.len() * ENTRY_LEN;
     let mut out = vec![0; HEAD_LEN];
     out[8..12].copy_from_slice(&(len as u32).to_le_bytes());
-    for one in lost {
+    for range in lost {
         for number in [
-            one.from.0,
-            one.to.0,
-            one.segment.0,
-            one.position.0,
-            one.bytes,
+            range.from.0,
+            range.to.0,
+            range.segment.0,
+            range.position.0,
+            range.bytes,
         ] {
             out.extend(number.to_le_bytes());
         }
-        out.extend(one.skipped.0.to_le_bytes());
+        out.extend(range.skipped.0.to_le_bytes());
     }
     seal(&mut out, MAGIC, seed);
     out
@@ -62,15 +62,15 @@ pub(crate) fn encode(lost: &[Lost], seed: u32) -> Vec<u8> {
 ///
 /// # Errors
 /// [`DecodeError`].
-pub(crate) fn decode(bytes: &[u8], seed: u32) -> Result<Vec<Lost>, DecodeError> {
-    let len = Decoder::new(bytes.get(8..).ok_or(DecodeError::Short)?).u32()? as usize;
-    let whole = bytes.get(..len).filter(|whole| whole.len() >= HEAD_LEN);
-    let whole = whole.ok_or(DecodeError::Short)?;
-    check_seal(whole, MAGIC, seed)?;
-    let mut from = Decoder::new(&whole[HEAD_LEN..]);
+pub(crate) fn decode(bytes: &[u8], seed: u32) -> Result<Vec<LostRange>, DecodeError> {
+    let len = Decoder::new(bytes.get(8..).ok_or(DecodeError::Truncated)?).u32()? as usize;
+    let content = bytes.get(..len).filter(|content| content.len() >= HEAD_LEN);
+    let content = content.ok_or(DecodeError::Truncated)?;
+    check_seal(content, MAGIC, seed)?;
+    let mut from = Decoder::new(&content[HEAD_LEN..]);
     let mut lost = Vec::with_capacity(from.remaining() / ENTRY_LEN);
     while from.remaining() > 0 {
-        lost.push(Lost {
+        lost.push(LostRange {
             from: Offset(from.u64()?),
             to: Offset(from.u64()?),
             segment: Offset(from.u64()?),
@@ -79,7 +79,7 @@ pub(crate) fn decode(bytes: &[u8], seed: u32) -> Result<Vec<Lost>, DecodeError> 
             skipped: Timestamp(from.i64()?),
         });
     }
-    match lost.iter().all(|one| one.from < one.to) {
+    match lost.iter().all(|range| range.from < range.to) {
         true => Ok(lost),
         false => Err(DecodeError::Content("an empty range of lost records")),
     }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let lost = [Lost {
+        let lost = [LostRange {
             from: Offset(10),
             to: Offset(20),
             segment: Offset(5),
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(&bytes[8..20], [64, 0, 0, 0, 0, 0, 0, 0, 10, 0, 0, 0]);
         assert_eq!(decode(&bytes, 1).as_deref(), Ok(&lost[..]));
         assert_eq!(decode(&bytes, 2), Err(DecodeError::Checksum));
-        assert_eq!(decode(&bytes[..63], 1), Err(DecodeError::Short));
+        assert_eq!(decode(&bytes[..63], 1), Err(DecodeError::Truncated));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 0x10;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 struct Slot<V> {
     value: V,
     weight: u64,
-    used: u64,
+    last_used: u64,
 }
 
 /// A map that evicts the least recently used values when their total weight exceeds the limit.
@@ -32,10 +32,10 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
     /// Returns the value of `key` and marks it as used.
     pub(crate) fn find(&mut self, key: &K) -> Option<V> {
         let slot = self.slots.get_mut(key)?;
-        self.by_use.remove(&slot.used);
+        self.by_use.remove(&slot.last_used);
         self.clock += 1;
-        slot.used = self.clock;
-        self.by_use.insert(slot.used, *key);
+        slot.last_used = self.clock;
+        self.by_use.insert(slot.last_used, *key);
         Some(slot.value.clone())
     }
 
@@ -76,7 +76,7 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
             Slot {
                 value,
                 weight,
-                used: self.clock,
+                last_used: self.clock,
             },
         );
         self.weight += weight;
@@ -87,7 +87,7 @@ impl<K: Ord + Copy, V: Clone> Lru<K, V> {
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let slot = self.slots.remove(key)?;
-        self.by_use.remove(&slot.used);
+        self.by_use.remove(&slot.last_used);
         self.weight -= slot.weight;
         Some(slot.value)
     }

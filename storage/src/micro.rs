@@ -33,7 +33,7 @@ impl AppendPlan {
     /// Stages, copies and commits `frames` copies of `frame`, whose length must be a multiple of
     /// 16, as one record each. Then plans and completes the writes, and returns their size in
     /// bytes.
-    pub fn write_of(&mut self, frames: usize, frame: &[u8]) -> usize {
+    pub fn write_frames(&mut self, frames: usize, frame: &[u8]) -> usize {
         for _ in 0..frames {
             self.next = Offset(self.next.0 + 1);
             let staged = self.appender.stage(frame.len());
@@ -75,8 +75,8 @@ impl IndexLookup {
         let mut index = Index::default();
         for block in 0..blocks {
             let position = Position::ZERO.plus(block * BLOCK_SPACING);
-            index.boundary(position, Offset((block * RECORDS) as u64));
-            index.cover(Timestamp(block as i64));
+            index.record_boundary(position, Offset((block * RECORDS) as u64));
+            index.record_timestamp(Timestamp(block as i64));
         }
         let end = Position::ZERO.plus(blocks * BLOCK_SPACING);
         Self { index, end }
@@ -106,13 +106,13 @@ mod tests {
     #[test]
     fn a_planned_write_holds_its_frames() {
         let (mut plan, frame) = (AppendPlan::default(), [7; 1024]);
-        assert_eq!(plan.write_of(1, &frame), 4096);
-        let many = plan.write_of(64, &frame);
+        assert_eq!(plan.write_frames(1, &frame), 4096);
+        let many = plan.write_frames(64, &frame);
         assert!(many > 64 * 1024 && many.is_multiple_of(4096), "{many}");
         let segments = 3 * SEGMENT_LEN as usize / (1024 << 10);
         let large = [7; 64 << 10];
         for _ in 0..segments {
-            assert!(plan.write_of(16, &large) > 1 << 20);
+            assert!(plan.write_frames(16, &large) > 1 << 20);
         }
     }
 

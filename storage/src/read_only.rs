@@ -33,7 +33,7 @@ pub enum Finding {
     },
     /// The segment was merged into the preceding one by compaction. The broker removes it at its
     /// next start.
-    LeftOver,
+    Superseded,
     /// A write header or a frame.
     Item {
         /// The position in the segment.
@@ -137,11 +137,11 @@ pub async fn inspect<D: Disk>(
         check.start_file().await?;
     }
     let mut rest = &bases[..];
-    while let Some((&base, behind)) = rest.split_first() {
-        let taken_in = check.segment(base, behind).await?;
-        let (left_over, next) = behind.split_at(taken_in);
+    while let Some((&base, following)) = rest.split_first() {
+        let merged_count = check.segment(base, following).await?;
+        let (left_over, next) = following.split_at(merged_count);
         for &base in left_over {
-            (check.visit)(&segment_name(base), Finding::LeftOver);
+            (check.visit)(&segment_name(base), Finding::Superseded);
         }
         rest = next;
     }
@@ -184,9 +184,9 @@ impl<D: Disk> Inspection<'_, D> {
         Ok(())
     }
 
-    /// Inspects a segment. `behind` lists the later segments; returns how many of them were merged
+    /// Inspects a segment. `following` lists the later segments; returns how many of them were merged
     /// into this one.
-    async fn segment(&mut self, base: Offset, behind: &[Offset]) -> Result<usize, DiskError> {
+    async fn segment(&mut self, base: Offset, following: &[Offset]) -> Result<usize, DiskError> {
         let name = segment_name(base);
         let file = self
             .shared
@@ -200,10 +200,10 @@ impl<D: Disk> Inspection<'_, D> {
         let trailer = self.trailer(&file, base, file_len).await?;
         let limit = trailer.map(|trailer| trailer.next);
         let compacted = trailer.filter(|trailer| trailer.compacted_to > Offset::ZERO);
-        let taken_in = compacted.map_or(0, |trailer| {
-            behind.partition_point(|base| *base < trailer.next)
+        let merged_count = compacted.map_or(0, |trailer| {
+            following.partition_point(|base| *base < trailer.next)
         });
-        let next_base = behind.get(taken_in).copied();
+        let next_base = following.get(merged_count).copied();
         let (visit, summary) = (&mut self.visit, &mut self.summary);
         let scanned = self
             .shared
@@ -228,18 +228,18 @@ impl<D: Disk> Inspection<'_, D> {
                 self.problem(&name, position, format!("not sealed: {}", scanned.stop));
             }
             None => {
-                let beyond = self
+                let trailing = self
                     .shared
                     .examine_remainder(&file, self.seed, &scanned.scanner)
                     .await?;
-                if let Some((at, durable)) = beyond.confirms {
+                if let Some((at, durable)) = trailing.confirms {
                     let reason = format!(
                         "{}, but the write at {at} records that all offsets below {durable} are durable",
                         scanned.stop
                     );
                     self.problem(&name, position, reason);
                 }
-                let (stop, torn) = (scanned.stop, beyond.remains);
+                let (stop, torn) = (scanned.stop, trailing.has_data);
                 (self.visit)(
                     &name,
                     Finding::End {
@@ -256,7 +256,7 @@ impl<D: Disk> Inspection<'_, D> {
             let reason = format!("ends at offset {end}, the next segment begins at {next_base}");
             self.problem(&name, position, reason);
         }
-        Ok(taken_in)
+        Ok(merged_count)
     }
 
     async fn trailer(

@@ -23,7 +23,7 @@ pub(crate) struct Finding {
     /// The offset that would have come next.
     pub(crate) expected: Offset,
     pub(crate) stop: Stop,
-    pub(crate) beyond: TrailingData,
+    pub(crate) trailing: TrailingData,
     pub(crate) truncation: Truncation,
 }
 
@@ -55,21 +55,21 @@ pub(crate) enum Decision {
 
 /// Returns the action for a finding.
 pub(crate) fn decide(finding: &Finding) -> Decision {
-    let complete = match finding.role {
+    let is_complete = match finding.role {
         Role::Inner { next_base } => Some(finding.expected == next_base),
         Role::Last => None,
     };
     match (
-        complete,
+        is_complete,
         &finding.stop,
-        finding.beyond.confirms,
-        finding.beyond.remains,
+        finding.trailing.confirms,
+        finding.trailing.has_data,
     ) {
         _ if finding.truncation == Truncation::Reached => Decision::Cut,
         _ if finding.truncation == Truncation::Short => Decision::Reject,
         (Some(true), _, _, _) => Decision::Reseal,
         (Some(false), _, _, _) => Decision::Reject,
-        (None, ..) if finding.beyond.is_unreadable => Decision::Reject,
+        (None, ..) if finding.trailing.is_unreadable => Decision::Reject,
         (None, _, Some(_), _) => Decision::Reject,
         (None, Stop::EndOfFile | Stop::Zeros, None, false) => Decision::Keep,
         (None, Stop::EndOfFile | Stop::Zeros, None, true) => Decision::Cut,
@@ -85,15 +85,15 @@ mod tests {
     use crate::position::Position;
     use millrace_model::FrameError;
 
-    fn last(stop: Stop, remains: bool, confirms: bool) -> Decision {
+    fn last(stop: Stop, has_data: bool, confirms: bool) -> Decision {
         let confirms = confirms.then_some((Position(4096), Offset(20)));
         decide(&Finding {
             role: Role::Last,
             expected: Offset(10),
             stop,
-            beyond: TrailingData {
+            trailing: TrailingData {
                 is_unreadable: false,
-                remains,
+                has_data,
                 confirms,
             },
             truncation: Truncation::None,
@@ -107,9 +107,9 @@ mod tests {
             },
             expected: Offset(expected),
             stop: Stop::Invalid(FrameError::Checksum),
-            beyond: TrailingData {
+            trailing: TrailingData {
                 is_unreadable: false,
-                remains: true,
+                has_data: true,
                 confirms: None,
             },
             truncation: Truncation::None,
@@ -146,9 +146,9 @@ mod tests {
             role: Role::Last,
             expected: Offset(10),
             stop: Stop::Zeros,
-            beyond: TrailingData {
+            trailing: TrailingData {
                 is_unreadable: false,
-                remains: true,
+                has_data: true,
                 confirms: Some((Position(0), Offset(20))),
             },
             truncation: Truncation::Reached,
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(decide(&finding), Decision::Cut);
         let short = Finding {
             truncation: Truncation::Short,
-            beyond: TrailingData::default(),
+            trailing: TrailingData::default(),
             ..finding
         };
         assert_eq!(decide(&short), Decision::Reject);

@@ -75,16 +75,16 @@ impl ReplicaRun {
             return Err(ReplicaError::Length(len));
         }
         let (seed, mut epochs) = (id.checksum_seed(), Vec::<EpochStart>::new());
-        let mut ends: Option<(Offset, Offset)> = None;
+        let mut bounds: Option<(Offset, Offset)> = None;
         let mut frames = Frames::new(&chunks, len);
-        while frames.left > 0 {
+        while frames.remaining > 0 {
             let header = frames.header(seed)?;
-            if header.len() > frames.left {
+            if header.len() > frames.remaining {
                 let needed = header.len();
                 return Err(FrameError::TooShort { needed }.into());
             }
             let (epoch, start) = (header.leader_epoch, header.base_offset);
-            let (base, expected) = ends.unwrap_or((start, start));
+            let (base, expected) = bounds.unwrap_or((start, start));
             if start != expected {
                 return Err(ReplicaError::Gap {
                     expected,
@@ -98,10 +98,10 @@ impl ReplicaRun {
                 Some(latest) if epoch == latest => {}
                 _ => epochs.push(EpochStart { epoch, start }),
             }
-            ends = Some((base, header.next_offset()));
+            bounds = Some((base, header.next_offset()));
             frames.pass(header.len());
         }
-        let (base, end) = ends.ok_or(ReplicaError::Length(len))?;
+        let (base, end) = bounds.ok_or(ReplicaError::Length(len))?;
         Ok(Self {
             chunks,
             len,
@@ -151,25 +151,25 @@ impl ReplicaRun {
 pub(crate) struct Frames<'a> {
     chunks: &'a [Bytes],
     /// Bytes consumed from the first chunk.
-    passed: usize,
+    consumed: usize,
     /// Bytes remaining.
-    left: usize,
+    remaining: usize,
 }
 
 impl<'a> Frames<'a> {
-    fn new(chunks: &'a [Bytes], left: usize) -> Self {
-        let passed = 0;
+    fn new(chunks: &'a [Bytes], remaining: usize) -> Self {
+        let consumed = 0;
         Self {
             chunks,
-            passed,
-            left,
+            consumed,
+            remaining,
         }
     }
 
     /// Returns the size of the next frame from its validated header, or `None` after the last
     /// frame.
     pub(crate) fn next_len(&self) -> Option<usize> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return None;
         }
         let mut header = [0; FRAME_HEADER_LEN];
@@ -177,14 +177,14 @@ impl<'a> Frames<'a> {
         Some(crate::frames::len_of(&header))
     }
 
-    /// Fills `into` from the current position without advancing. Enough bytes must remain.
-    pub(crate) fn copy(&self, into: &mut [u8]) {
-        let (mut at, mut skip) = (0, self.passed);
+    /// Fills `buffer` from the current position without advancing. Enough bytes must remain.
+    pub(crate) fn copy(&self, buffer: &mut [u8]) {
+        let (mut at, mut skip) = (0, self.consumed);
         for chunk in self.chunks {
-            let take = (chunk.len() - skip).min(into.len() - at);
-            into[at..at + take].copy_from_slice(&chunk[skip..skip + take]);
+            let take = (chunk.len() - skip).min(buffer.len() - at);
+            buffer[at..at + take].copy_from_slice(&chunk[skip..skip + take]);
             (at, skip) = (at + take, 0);
-            if at == into.len() {
+            if at == buffer.len() {
                 return;
             }
         }
@@ -192,19 +192,19 @@ impl<'a> Frames<'a> {
 
     /// Advances by `len` bytes.
     pub(crate) fn pass(&mut self, len: usize) {
-        self.left -= len;
-        self.passed += len;
+        self.remaining -= len;
+        self.consumed += len;
         while let Some(first) = self.chunks.first()
-            && first.len() <= self.passed
+            && first.len() <= self.consumed
         {
-            self.passed -= first.len();
+            self.consumed -= first.len();
             self.chunks = &self.chunks[1..];
         }
     }
 
     fn header(&self, seed: u32) -> Result<FrameHeader, FrameError> {
         let mut header = [0; FRAME_HEADER_LEN];
-        if self.left < header.len() {
+        if self.remaining < header.len() {
             let needed = header.len();
             return Err(FrameError::TooShort { needed });
         }

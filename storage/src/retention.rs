@@ -52,7 +52,7 @@ impl DeletionCause {
 }
 
 /// Returns the expired segments of a log, given oldest first. Segments that extend above
-/// `keep_from` are kept. In a compact-only log, only segments below the log start offset expire.
+/// `retain_from` are kept. In a compact-only log, only segments below the log start offset expire.
 pub(crate) fn expired(
     segments: impl ExactSizeIterator<Item = SegmentProperties> + Clone,
     settings: &TopicSettings,
@@ -93,8 +93,8 @@ pub(crate) fn below_start(
     keep_from: Offset,
 ) -> usize {
     let end = log_start.min(keep_from);
-    let goes = |segment: &SegmentProperties| segment.sealed && segment.next <= end;
-    segments.take_while(goes).count()
+    let is_deletable = |segment: &SegmentProperties| segment.sealed && segment.next <= end;
+    segments.take_while(is_deletable).count()
 }
 
 /// Returns when the oldest segment expires by age.

@@ -34,7 +34,7 @@ pub struct FrameSummary {
 }
 
 impl FrameSummary {
-    pub(crate) fn of(frame: &Frame<'_>) -> Self {
+    pub(crate) fn from_frame(frame: &Frame<'_>) -> Self {
         let batch = frame.batch();
         let (producer, marker) = match batch.header().attributes.is_control() {
             false => (Self::producer_of(batch.header()), None),
@@ -114,7 +114,7 @@ pub(crate) enum Step {
     /// A valid item at this position. The scanner has advanced past it.
     Item(Position, Item),
     /// The scanner needs this many bytes from [`Scanner::position`] on.
-    Need(usize),
+    NeedBytes(usize),
     /// The log's data ends here.
     Stop(Stop),
 }
@@ -143,7 +143,7 @@ impl Scanner {
     }
 
     /// Creates a scanner inside a segment, at a write header or frame with offset `expected`.
-    pub(crate) const fn inside(seed: u32, position: Position, expected: Offset) -> Self {
+    pub(crate) const fn starting_at(seed: u32, position: Position, expected: Offset) -> Self {
         Self {
             position,
             write_end: Position(u64::MAX),
@@ -176,7 +176,7 @@ impl Scanner {
     pub(crate) fn step(&mut self, window: &[u8], last: bool) -> Step {
         let Some(header) = window.get(..FRAME_HEADER_LEN) else {
             return match last {
-                false => Step::Need(FRAME_HEADER_LEN),
+                false => Step::NeedBytes(FRAME_HEADER_LEN),
                 true if window.iter().all(|&byte| byte == 0) => Step::Stop(Stop::EndOfFile),
                 true => Step::Stop(Stop::Length),
             };
@@ -197,7 +197,7 @@ impl Scanner {
             match self.step(bytes.get(self.position.since(at)..)?, false) {
                 Step::Item(_, Item::Write(_)) => {}
                 Step::Item(_, Item::Frame(frame)) => return Some(frame.len),
-                Step::Need(len) => return (len > FRAME_HEADER_LEN).then_some(len),
+                Step::NeedBytes(len) => return (len > FRAME_HEADER_LEN).then_some(len),
                 Step::Stop(_) => return None,
             }
         }
@@ -208,7 +208,7 @@ impl Scanner {
             Ok(header) => header,
             Err(error) => return Step::Stop(Stop::Invalid(error)),
         };
-        if let Err(stop) = self.continues(header.next_offset, header.leader_epoch) {
+        if let Err(stop) = self.check_continuity(header.next_offset, header.leader_epoch) {
             return Step::Stop(stop);
         }
         if !(header.frames_len as usize).is_multiple_of(FRAME_ALIGN) {
@@ -225,7 +225,7 @@ impl Scanner {
             Ok(header) => header,
             Err(error) => return Step::Stop(Stop::Invalid(error)),
         };
-        if let Err(stop) = self.continues(header.base_offset, header.leader_epoch) {
+        if let Err(stop) = self.check_continuity(header.base_offset, header.leader_epoch) {
             return Step::Stop(stop);
         }
         if header.len() > self.write_end.since(self.position) {
@@ -235,11 +235,11 @@ impl Scanner {
             return if last {
                 Step::Stop(Stop::Length)
             } else {
-                Step::Need(header.len())
+                Step::NeedBytes(header.len())
             };
         }
         match Frame::check_stored(window, self.seed) {
-            Ok(frame) => self.accept(FrameSummary::of(&frame)),
+            Ok(frame) => self.accept(FrameSummary::from_frame(&frame)),
             Err(_) if is_planted(Planted::SkippedCrc) => {
                 self.accept(FrameSummary::of_header(&header))
             }
@@ -255,7 +255,7 @@ impl Scanner {
         Step::Item(at, Item::Frame(frame))
     }
 
-    fn continues(&self, offset: Offset, epoch: LeaderEpoch) -> Result<(), Stop> {
+    fn check_continuity(&self, offset: Offset, epoch: LeaderEpoch) -> Result<(), Stop> {
         match offset == self.expected && epoch >= self.epoch {
             true => Ok(()),
             false => Err(Stop::NotContinuation { offset, epoch }),
@@ -271,7 +271,7 @@ fn starts_with_magic(bytes: &[u8], magic: u32) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct TrailingData {
     /// Whether any byte is not zero.
-    pub remains: bool,
+    pub has_data: bool,
     /// Whether a block fails with an I/O error, so that it may hold anything.
     pub is_unreadable: bool,
     /// A valid write header that confirms more data than the scan found: its position and its
@@ -283,7 +283,7 @@ impl TrailingData {
     /// Examines the file's bytes from `at`, a multiple of [`FRAME_ALIGN`]. A caller that supplies
     /// the file in parts must repeat the last [`TrailingData::OVERLAP`] bytes of each part.
     pub(crate) fn inspect(&mut self, bytes: &[u8], at: Position, seed: u32, expected: Offset) {
-        self.remains = self.remains || bytes.iter().any(|&byte| byte != 0);
+        self.has_data = self.has_data || bytes.iter().any(|&byte| byte != 0);
         if self.confirms.is_some() {
             return;
         }
@@ -295,8 +295,8 @@ impl TrailingData {
             if !starts_with_magic(header, WriteHeader::MAGIC) {
                 continue;
             }
-            let confirms = WriteHeader::parse(header, seed).ok().map(|h| h.durable_end);
-            if let Some(durable) = confirms.filter(|&durable| durable > expected) {
+            let durable_end = WriteHeader::parse(header, seed).ok().map(|h| h.durable_end);
+            if let Some(durable) = durable_end.filter(|&durable| durable > expected) {
                 self.confirms = Some((at.plus(from), durable));
                 return;
             }

@@ -28,19 +28,19 @@ pub(crate) struct ScannedPart {
     now: usize,
     /// The evicted stretches and their block counts.
     gone: BTreeMap<BlockKey, usize>,
-    in_order: VecDeque<BlockKey>,
+    eviction_order: VecDeque<BlockKey>,
 }
 
 impl ScannedPart {
     /// Creates the part for a cache with this limit.
-    pub(crate) fn of(limit: usize) -> Self {
+    pub(crate) fn for_limit(limit: usize) -> Self {
         let min = limit / INITIAL_SIZE_DIVISOR;
         Self {
             min,
             max: min,
             now: min,
             gone: BTreeMap::new(),
-            in_order: VecDeque::new(),
+            eviction_order: VecDeque::new(),
         }
     }
 
@@ -58,10 +58,13 @@ impl ScannedPart {
     /// Records that a stretch was evicted because the part was full.
     pub(crate) fn record_eviction(&mut self, first: BlockKey, blocks: usize) {
         if self.gone.insert(first, blocks).is_none() {
-            self.in_order.push_back(first);
+            self.eviction_order.push_back(first);
         }
-        if self.in_order.len() > REMEMBERED {
-            let oldest = self.in_order.pop_front().expect("the queue is not empty");
+        if self.eviction_order.len() > REMEMBERED {
+            let oldest = self
+                .eviction_order
+                .pop_front()
+                .expect("the queue is not empty");
             self.gone.remove(&oldest);
         }
     }
@@ -70,14 +73,14 @@ impl ScannedPart {
     /// would have held it.
     pub(crate) fn loaded(&mut self, first: BlockKey, bytes: usize) -> bool {
         let before = self.gone.range(..=first).next_back();
-        let known = before.filter(|(key, blocks)| {
+        let entry = before.filter(|(key, blocks)| {
             key.segment == first.segment && first.number - key.number < **blocks
         });
-        let Some(known) = known.map(|(key, _)| *key) else {
+        let Some(entry) = entry.map(|(key, _)| *key) else {
             return false;
         };
-        // Its entry in `in_order` ages out by itself.
-        self.gone.remove(&known);
+        // Its entry in `eviction_order` ages out by itself.
+        self.gone.remove(&entry);
         self.now = (self.now + GROWTH * bytes).min(self.max);
         true
     }
@@ -95,7 +98,7 @@ mod tests {
 
     #[test]
     fn rereads_grow_the_scan_cache_up_to_its_limit() {
-        let mut part = ScannedPart::of(800);
+        let mut part = ScannedPart::for_limit(800);
         (0..10).for_each(|at| part.record_eviction(key(at * 4), 4));
         assert!(!part.loaded(key(40), 50), "it was never there");
         assert!(part.loaded(key(5), 50), "it was in the second");
@@ -112,7 +115,7 @@ mod tests {
 
     #[test]
     fn eviction_history_is_bounded() {
-        let mut part = ScannedPart::of(800);
+        let mut part = ScannedPart::for_limit(800);
         part.set_limit(1 << 30);
         for _ in 0..2 {
             for at in 0..2 * REMEMBERED {

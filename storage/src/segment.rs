@@ -105,14 +105,14 @@ impl Segment {
     /// Records a write header at `at`.
     pub(crate) fn add_write(&mut self, at: Position) {
         let end = self.end;
-        self.index_mut().boundary(at, end);
+        self.index_mut().record_boundary(at, end);
     }
 
     /// Records a frame at `at`.
     pub(crate) fn add_frame(&mut self, at: Position, frame: &FrameSummary) {
         let index = self.index_mut();
-        index.boundary(at, frame.base);
-        index.cover(frame.max_timestamp);
+        index.record_boundary(at, frame.base);
+        index.record_timestamp(frame.max_timestamp);
         self.max_timestamp = self.max_timestamp.max(frame.max_timestamp);
         if frame.base.plus(frame.records.into()) < frame.next {
             self.complete_from = frame.next;
@@ -163,7 +163,7 @@ impl Segment {
     }
 
     /// Returns the properties that retention uses.
-    pub(crate) fn facts(&self) -> SegmentProperties {
+    pub(crate) fn retention_properties(&self) -> SegmentProperties {
         SegmentProperties {
             next: self.end,
             bytes: self.bytes(),
@@ -173,7 +173,7 @@ impl Segment {
     }
 
     /// Returns the properties that compaction uses.
-    pub(crate) fn compaction_facts(&self) -> compaction::SegmentInfo {
+    pub(crate) fn compaction_properties(&self) -> compaction::SegmentInfo {
         compaction::SegmentInfo {
             base: self.base,
             end: self.end,

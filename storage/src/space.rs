@@ -46,7 +46,7 @@ const ZERO_AHEAD: RangeInclusive<u64> = 256 << 10..=4 << 20;
 
 /// A log with less zeroed space than its target divided by this does not wait for other logs to
 /// finish zeroing.
-const SHORT: u64 = 4;
+const LOW_SPACE_DIVISOR: u64 = 4;
 
 /// More space is reserved when less than the last reservation divided by this remains.
 const REFILL_DIVISOR: u64 = 2;
@@ -94,7 +94,7 @@ pub(crate) struct Space {
     written: Position,
     writes: u32,
     /// Moving average of the lengths of writes.
-    recent: usize,
+    average_write_len: usize,
     /// The number of awaited writes until zeroing resumes. A journaled log also has a few of them.
     until_zeroing: u32,
     /// Whether preparation has stopped for lack of space. The writes report a full disk themselves.
@@ -119,9 +119,9 @@ impl Space {
             "a write must not start in a range that is being preallocated"
         );
         let end = at.plus(len);
-        let is_there = end <= self.reserved;
+        let is_reserved = end <= self.reserved;
         self.extend(end);
-        is_there
+        is_reserved
     }
 
     /// Whether a write of `len` bytes at `at` must wait for the current preparation.
@@ -130,13 +130,13 @@ impl Space {
     }
 
     /// Records a completed write of `len` bytes at `at`.
-    pub(crate) fn wrote(&mut self, at: Position, len: usize) {
+    pub(crate) fn record_write(&mut self, at: Position, len: usize) {
         self.written = at.plus(len);
         self.extend(self.written);
-        self.recent = if self.writes == 0 {
+        self.average_write_len = if self.writes == 0 {
             len
         } else {
-            (self.recent * 7 + len) / 8
+            (self.average_write_len * 7 + len) / 8
         };
         self.writes = self.writes.saturating_add(1);
     }
@@ -160,7 +160,7 @@ impl Space {
         if self.paused || !is_busy || self.ready.0 >= segment_bytes {
             return None;
         }
-        match self.recent < SMALL_WRITE
+        match self.average_write_len < SMALL_WRITE
             && self.writes >= ZERO_AFTER_WRITES
             && self.until_zeroing == 0
         {
@@ -170,37 +170,39 @@ impl Space {
     }
 
     /// Returns the target amount of zeroed space ahead.
-    fn ahead(&self) -> u64 {
+    fn zero_ahead_target(&self) -> u64 {
         (self.written.0 / 2).clamp(*ZERO_AHEAD.start(), *ZERO_AHEAD.end())
     }
 
     /// Whether so little zeroed space remains that the log cannot wait for other logs to finish
     /// zeroing.
-    pub(crate) fn is_short(&self) -> bool {
-        (self.ready.since(self.written) as u64) < self.ahead() / SHORT
+    pub(crate) fn is_low(&self) -> bool {
+        (self.ready.since(self.written) as u64) < self.zero_ahead_target() / LOW_SPACE_DIVISOR
     }
 
     fn zeros(&self) -> Option<Prepare> {
-        let ahead = self.ahead();
-        if self.ready.since(self.written) as u64 >= ahead {
+        let target = self.zero_ahead_target();
+        if self.ready.since(self.written) as u64 >= target {
             return None;
         }
         let from = self.ready;
-        let to = from.plus((self.recent * ZERO_WRITES).next_multiple_of(ZERO_WRITE));
-        let length = (to > self.reserved).then(|| to.max(Position(from.0 + ahead)).block_ceil());
+        let to = from.plus((self.average_write_len * ZERO_WRITES).next_multiple_of(ZERO_WRITE));
+        let length = (to > self.reserved).then(|| to.max(Position(from.0 + target)).block_ceil());
         Some(Prepare::Zero { from, to, length })
     }
 
     fn reservation(&self, segment_bytes: u64) -> Option<Prepare> {
-        let left = self.reserved.since(self.written);
-        let enough = (self.step / REFILL_DIVISOR) as usize;
-        if left >= enough.max(self.recent * HEADROOM) || self.reserved.0 >= segment_bytes {
+        let remaining = self.reserved.since(self.written);
+        let threshold = (self.step / REFILL_DIVISOR) as usize;
+        if remaining >= threshold.max(self.average_write_len * HEADROOM)
+            || self.reserved.0 >= segment_bytes
+        {
             return None;
         }
         let from = self.reserved;
-        let min = match self.recent < SMALL_WRITE {
-            true => self.recent * ALLOCATE_WRITES,
-            false => (self.recent * ALLOCATE_WRITES).max(ALLOCATE_LARGE),
+        let min = match self.average_write_len < SMALL_WRITE {
+            true => self.average_write_len * ALLOCATE_WRITES,
+            false => (self.average_write_len * ALLOCATE_WRITES).max(ALLOCATE_LARGE),
         } as u64;
         let step = self.written.0.max(min).min(ALLOCATE_STEP_MAX);
         let to = Position((from.0 + step).min(segment_bytes)).block_ceil();
@@ -208,15 +210,15 @@ impl Space {
     }
 
     /// Records the start of a preparation.
-    pub(crate) fn begin(&mut self, what: Prepare) {
-        let (Prepare::Zero { from, .. } | Prepare::Allocate { from, .. }) = what;
+    pub(crate) fn begin(&mut self, preparation: Prepare) {
+        let (Prepare::Zero { from, .. } | Prepare::Allocate { from, .. }) = preparation;
         self.preparing = Some(from);
     }
 
     /// Records the completion of a preparation.
-    pub(crate) fn prepared(&mut self, what: Prepare) {
+    pub(crate) fn prepared(&mut self, preparation: Prepare) {
         self.preparing = None;
-        match what {
+        match preparation {
             Prepare::Zero { to, length, .. } => {
                 self.reserved = self.reserved.max(length.unwrap_or(to));
                 self.extend(to);
@@ -246,31 +248,31 @@ mod tests {
 
     const SEGMENT: u64 = 64 << 20;
 
-    fn after(writes: u32, len: usize) -> Space {
+    fn space_after(writes: u32, len: usize) -> Space {
         let mut space = Space::default();
         for n in 0..writes {
-            space.wrote(Position(u64::from(n) * len as u64), len);
+            space.record_write(Position(u64::from(n) * len as u64), len);
         }
         space
     }
 
     #[test]
     fn a_single_write_triggers_no_preallocation() {
-        assert_eq!(after(0, 4096).plan(SEGMENT), None);
-        assert_eq!(after(1, 4096).plan(SEGMENT), None);
+        assert_eq!(space_after(0, 4096).plan(SEGMENT), None);
+        assert_eq!(space_after(1, 4096).plan(SEGMENT), None);
     }
 
     #[test]
     fn a_few_small_writes_double_the_allocated_space() {
         let from = Position(6 * 4096);
         let to = from.plus(6 * 4096);
-        let plan = after(6, 4096).plan(SEGMENT);
+        let plan = space_after(6, 4096).plan(SEGMENT);
         assert_eq!(plan, Some(Prepare::Allocate { from, to }));
     }
 
     #[test]
-    fn small_writes_zero_ahead_until_there_is_room() {
-        let mut space = after(8, 4096);
+    fn small_writes_zero_ahead_up_to_the_target() {
+        let mut space = space_after(8, 4096);
         let plan = space.plan(SEGMENT).unwrap();
         let from = Position(8 * 4096);
         let to = from.plus(ZERO_WRITE);
@@ -283,12 +285,12 @@ mod tests {
             plans += 1;
         }
         assert_eq!(plans, 4, "until there is enough ahead");
-        space.wrote(Position(8 * 4096), 4096);
-        assert!(space.plan(SEGMENT).is_some() && !space.is_short());
+        space.record_write(Position(8 * 4096), 4096);
+        assert!(space.plan(SEGMENT).is_some() && !space.is_low());
         for n in 9..64 {
-            space.wrote(Position(n * 4096), 4096);
+            space.record_write(Position(n * 4096), 4096);
         }
-        assert!(space.is_short());
+        assert!(space.is_low());
     }
 
     #[test]
@@ -297,7 +299,7 @@ mod tests {
         for n in 0..8192 {
             let at = Position(n * 4096);
             space.claim(at, 4096);
-            space.wrote(at, 4096);
+            space.record_write(at, 4096);
             if let Some(plan @ Prepare::Zero { from, to, length }) = space.plan(SEGMENT) {
                 assert_eq!(to.0 - from.0, ZERO_WRITE as u64);
                 space.begin(plan);
@@ -306,13 +308,13 @@ mod tests {
                 ahead.push(space.ready.since(space.written) as u64);
             }
         }
-        let longest = ZERO_AHEAD.end();
+        let max_ahead = ZERO_AHEAD.end();
         assert!(
             ahead
                 .iter()
-                .all(|ahead| *ahead <= longest + ZERO_WRITE as u64)
+                .all(|ahead| *ahead <= max_ahead + ZERO_WRITE as u64)
         );
-        assert!(ahead.last().is_some_and(|ahead| ahead >= longest));
+        assert!(ahead.last().is_some_and(|ahead| ahead >= max_ahead));
         assert!(reserved < 30, "{reserved} times");
     }
 
@@ -321,9 +323,9 @@ mod tests {
         let (mut space, mut length, mut at) = (Space::default(), 0, Position(0));
         for n in 0..4096 {
             let len = if n / 64 % 2 == 0 { 4096 } else { 96 << 10 };
-            let is_there = space.claim(at, len);
-            assert_eq!(is_there, at.plus(len).0 <= length, "write {n}");
-            space.wrote(at, len);
+            let is_reserved = space.claim(at, len);
+            assert_eq!(is_reserved, at.plus(len).0 <= length, "write {n}");
+            space.record_write(at, len);
             at = at.plus(len);
             length = length.max(at.0);
             if let Some(plan) = space.plan(u64::MAX) {
@@ -343,7 +345,7 @@ mod tests {
 
     #[test]
     fn larger_writes_increase_the_zeroing_step() {
-        let plan = after(8, 40 << 10).plan(SEGMENT);
+        let plan = space_after(8, 40 << 10).plan(SEGMENT);
         let Some(Prepare::Zero { from, to, .. }) = plan else {
             panic!("zeroing is due");
         };
@@ -352,7 +354,7 @@ mod tests {
 
     #[test]
     fn only_an_overlapping_write_conflicts_with_zeroing() {
-        let mut space = after(8, 4096);
+        let mut space = space_after(8, 4096);
         let plan = space.plan(SEGMENT).unwrap();
         space.begin(plan);
         let next = Position(7 * 4096);
@@ -364,7 +366,7 @@ mod tests {
 
     #[test]
     fn an_in_flight_write_is_not_zeroed() {
-        let mut space = after(8, 4096);
+        let mut space = space_after(8, 4096);
         let at = Position(8 * 4096);
         space.claim(at, 4096);
         let Some(Prepare::Zero { from, .. }) = space.plan(SEGMENT) else {
@@ -376,7 +378,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "a write must not start in a range that is being preallocated")]
     fn a_write_into_a_range_being_zeroed_panics() {
-        let mut space = after(8, 4096);
+        let mut space = space_after(8, 4096);
         let plan = space.plan(SEGMENT).unwrap();
         space.begin(plan);
         space.claim(Position(8 * 4096), 4096);
@@ -384,7 +386,7 @@ mod tests {
 
     #[test]
     fn journaled_writes_do_not_trigger_zeroing() {
-        let mut space = after(8, 4096);
+        let mut space = space_after(8, 4096);
         space.set_background(true);
         for _ in 0..ZERO_AFTER_WRITES {
             let plan = space.plan(SEGMENT);
@@ -396,7 +398,7 @@ mod tests {
 
     #[test]
     fn large_writes_reserve() {
-        let mut space = after(8, 128 << 10);
+        let mut space = space_after(8, 128 << 10);
         let plan = space.plan(SEGMENT).unwrap();
         let (from, to) = (Position(1 << 20), Position(2 << 20));
         assert_eq!(plan, Prepare::Allocate { from, to });
@@ -410,7 +412,7 @@ mod tests {
         for n in 0..512 {
             let at = Position(n * (128 << 10));
             space.claim(at, 128 << 10);
-            space.wrote(at, 128 << 10);
+            space.record_write(at, 128 << 10);
             if let Some(plan @ Prepare::Allocate { from, to }) = space.plan(u64::MAX) {
                 space.begin(plan);
                 space.prepared(plan);
@@ -424,11 +426,11 @@ mod tests {
 
     #[test]
     fn an_idle_log_does_not_preallocate() {
-        let mut space = after(8, 4096);
+        let mut space = space_after(8, 4096);
         space.rest();
         assert_eq!(space.plan(SEGMENT), None);
         for n in 8..16 {
-            space.wrote(Position(n * 4096), 4096);
+            space.record_write(Position(n * 4096), 4096);
         }
         assert!(space.plan(SEGMENT).is_some());
     }
@@ -437,10 +439,10 @@ mod tests {
     fn a_recycled_file_or_a_full_disk_needs_no_preparation() {
         let mut space = Space::of_file(SEGMENT);
         for n in 0..20 {
-            space.wrote(Position(n * 4096), 4096);
+            space.record_write(Position(n * 4096), 4096);
         }
         assert_eq!(space.plan(SEGMENT), None);
-        let mut full = after(20, 4096);
+        let mut full = space_after(20, 4096);
         full.pause();
         assert_eq!(full.plan(SEGMENT), None);
     }

@@ -68,7 +68,7 @@ impl StoredTier {
         Ok(Self {
             evicted_to,
             precompacted_end,
-            head: TierState::decode(head.ok_or(DecodeError::Short)?),
+            head: TierState::decode(head.ok_or(DecodeError::Truncated)?),
             is_held: from.remaining() > 0 && from.u64()? != 0,
         })
     }
@@ -112,8 +112,8 @@ impl StartFile {
 
     fn encode_copy(&self, seed: u32) -> Vec<u8> {
         let optional = |offset: Option<Offset>| offset.map_or(NO_OFFSET, |o| o.0);
-        let none = DeletedSegmentsState::default();
-        let deleted = self.deleted.as_ref().unwrap_or(&none);
+        let empty = DeletedSegmentsState::default();
+        let deleted = self.deleted.as_ref().unwrap_or(&empty);
         let count = |n: usize| u32::try_from(n).expect("the state of a log is below 4 GiB");
         let mut out = vec![0; 12];
         out.extend(self.generation.to_le_bytes());
@@ -157,11 +157,11 @@ impl StartFile {
     }
 
     fn decode_copy(bytes: &[u8], seed: u32) -> Result<Self, DecodeError> {
-        let len = Decoder::new(bytes.get(8..).ok_or(DecodeError::Short)?).u32()? as usize;
+        let len = Decoder::new(bytes.get(8..).ok_or(DecodeError::Truncated)?).u32()? as usize;
         let copy = bytes
             .get(..len)
             .filter(|b| b.len() >= FIXED_LEN)
-            .ok_or(DecodeError::Short)?;
+            .ok_or(DecodeError::Truncated)?;
         let magic = Decoder::new(copy).u32()?;
         let is_tiered = matches!(magic, TIERED_MAGIC | HELD_MAGIC);
         check_seal(copy, if is_tiered { magic } else { START_MAGIC }, seed)?;
@@ -173,7 +173,7 @@ impl StartFile {
         let end = optional(from.u64()?);
         let (epochs, producers) = (from.u32()? as usize, from.u32()? as usize);
         if epochs > from.remaining() {
-            return Err(DecodeError::Short);
+            return Err(DecodeError::Truncated);
         }
         let starts = (0..epochs)
             .map(|_| epoch_start(&mut from))
@@ -250,19 +250,19 @@ mod tests {
 
     #[test]
     fn the_generation_occupies_formerly_zero_bytes() {
-        let (before, lived) = (
+        let (before, with_generation) = (
             file(),
             StartFile {
                 generation: 0x0403_0201,
                 ..file()
             },
         );
-        let (mut old, new) = (before.encode(SEED), lived.encode(SEED));
+        let (mut old, new) = (before.encode(SEED), with_generation.encode(SEED));
         for at in [12, BLOCK_LEN + 12] {
             assert_eq!(old[at..at + 4], [0; 4]);
             assert_eq!(new[at..at + 4], [1, 2, 3, 4]);
         }
-        assert_eq!(StartFile::decode(&new, SEED), Ok(lived));
+        assert_eq!(StartFile::decode(&new, SEED), Ok(with_generation));
         // Everything else is unchanged, except for the checksums.
         for at in [0, BLOCK_LEN] {
             old[at + 4..at + 16].copy_from_slice(&new[at + 4..at + 16]);

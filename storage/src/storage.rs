@@ -6,7 +6,8 @@ use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File as _, OpenMode};
 use crate::files::Files;
 use crate::journal::Journal;
 use crate::layout::{
-    KEPT_SUFFIX, LOGS_DIR, START_FILE, kept_name, log_dir, log_id, offset_in, segment_base,
+    KEEP_MARKER_SUFFIX, LOGS_DIR, START_FILE, keep_marker_name, log_dir, log_id, offset_in,
+    segment_base,
 };
 use crate::limits::{ReaderMemory, StorageLimits};
 use crate::log::{Log, LogShared};
@@ -47,9 +48,9 @@ pub struct RecoveryReport {
 
 /// The number of a log's replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Copies {
+pub enum ReplicaCount {
     /// The log is the only replica, so it is never truncated.
-    One,
+    Single,
     /// There may be others.
     Unknown,
 }
@@ -244,7 +245,7 @@ impl<D: Disk> Storage<D> {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<(Log<D>, RecoveryReport), OpenError> {
-        self.open_replica(id, settings, epoch, now, Copies::Unknown)
+        self.open_replica(id, settings, epoch, now, ReplicaCount::Unknown)
             .await
     }
 
@@ -258,7 +259,7 @@ impl<D: Disk> Storage<D> {
         settings: Rc<TopicSettings>,
         epoch: LeaderEpoch,
         now: Timestamp,
-        copies: Copies,
+        copies: ReplicaCount,
     ) -> Result<(Log<D>, RecoveryReport), OpenError> {
         let (log, report) = Log::open(&self.shared, id, settings, epoch, now, copies).await?;
         let mut open = self.shared.open.borrow_mut();
@@ -277,7 +278,7 @@ impl<D: Disk> Storage<D> {
     pub async fn remove_log(&self, id: LogId) -> Result<(), DiskError> {
         let open = self.shared.open.borrow_mut().remove(&id);
         let open = open.and_then(|log| log.upgrade()).map(Log::from_shared);
-        let _alone = match &open {
+        let _guard = match &open {
             Some(log) => Some(log.retire().await),
             None => None,
         };
@@ -303,7 +304,7 @@ impl<D: Disk> Storage<D> {
     pub async fn keep_after(&self, id: LogId, index: u64) -> Result<(), DiskError> {
         let (disk, dir) = (&self.shared.disk, log_dir(&self.shared.root, id));
         let mode = OpenMode::CreateNew(Durability::OnSync);
-        match disk.open(&dir.join(kept_name(index)), mode).await {
+        match disk.open(&dir.join(keep_marker_name(index)), mode).await {
             Err(error) if error.source.kind() != ErrorKind::AlreadyExists => Err(error),
             _ => disk.sync_dir(&dir).await,
         }
@@ -315,7 +316,7 @@ impl<D: Disk> Storage<D> {
         match self.shared.disk.list(&log_dir(&self.shared.root, id)).await {
             Ok(entries) => entries
                 .iter()
-                .any(|it| offset_in(&it.name, KEPT_SUFFIX) >= Some(Offset(index))),
+                .any(|it| offset_in(&it.name, KEEP_MARKER_SUFFIX) >= Some(Offset(index))),
             Err(error) => !error.is_not_found(),
         }
     }

@@ -49,7 +49,7 @@ pub(crate) struct Tail<D: Disk> {
     next_number: u64,
     /// The end of the data on the device.
     written: Offset,
-    held: Rc<Cell<usize>>,
+    used_bytes: Rc<Cell<usize>>,
 }
 
 impl<D: Disk> Tail<D> {
@@ -62,22 +62,22 @@ impl<D: Disk> Tail<D> {
     pub(crate) fn truncate(&mut self, end: Offset) {
         while self.pages.back().is_some_and(|last| last.frames.next > end) {
             let last = self.pages.pop_back().expect("the loop found the entry");
-            self.let_go(&last);
+            self.release_page(&last);
         }
     }
 
     /// Drops all pages that can be read from the device. Returns the bytes freed.
     pub(crate) fn release(&mut self) -> usize {
-        let before = self.held.get();
+        let before = self.used_bytes.get();
         while self.evict_first() {}
         if self.pages.is_empty() {
             self.pages = VecDeque::new();
         }
-        before - self.held.get()
+        before - self.used_bytes.get()
     }
 
     /// Drops the written pages below `end`, because compaction has rewritten their data.
-    pub(crate) fn forget_below(&mut self, end: Offset) {
+    pub(crate) fn evict_below(&mut self, end: Offset) {
         while self.pages.front().is_some_and(|p| p.frames.next <= end) && self.evict_first() {}
     }
 
@@ -109,19 +109,19 @@ impl<D: Disk> Tail<D> {
             .is_some_and(|p| p.frames.next <= self.written);
         if evictable {
             let first = self.pages.pop_front().expect("the entry was just found");
-            self.let_go(&first);
+            self.release_page(&first);
         }
         evictable
     }
 
-    fn let_go(&self, page: &TailPage<D>) {
-        self.held.set(self.held.get() - page.memory);
+    fn release_page(&self, page: &TailPage<D>) {
+        self.used_bytes.set(self.used_bytes.get() - page.memory);
     }
 }
 
 impl<D: Disk> Drop for Tail<D> {
     fn drop(&mut self) {
-        self.held.set(self.held.get() - self.bytes());
+        self.used_bytes.set(self.used_bytes.get() - self.bytes());
     }
 }
 
@@ -130,23 +130,23 @@ type Entry<D> = (Weak<RefCell<Tail<D>>>, u64);
 
 /// The result of an attempt to evict a page.
 enum Evicted {
-    Gone,
+    Released,
     /// The page is not yet on the device.
-    Stuck,
+    Unwritten,
 }
 
 /// All tails of a shard.
 pub(crate) struct TailPool<D: Disk> {
-    held: Rc<Cell<usize>>,
+    used_bytes: Rc<Cell<usize>>,
     /// The initial limit.
-    usual: usize,
+    initial_limit: usize,
     limit: Cell<usize>,
     /// The part of the limit that is lent to the read cache.
     lent: Rc<Cell<usize>>,
     memory_pressure: Rc<MemoryPressureSignal>,
-    in_order: RefCell<VecDeque<Entry<D>>>,
+    eviction_order: RefCell<VecDeque<Entry<D>>>,
     /// The number of consecutive unevictable pages since [`TailPool::trim`] last evicted one.
-    stuck: Cell<usize>,
+    unevictable: Cell<usize>,
 }
 
 impl<D: Disk> TailPool<D> {
@@ -156,13 +156,13 @@ impl<D: Disk> TailPool<D> {
         memory_pressure: Rc<MemoryPressureSignal>,
     ) -> Self {
         Self {
-            held: Rc::default(),
-            usual: limit,
+            used_bytes: Rc::default(),
+            initial_limit: limit,
             limit: Cell::new(limit),
             lent,
             memory_pressure,
-            in_order: RefCell::default(),
-            stuck: Cell::default(),
+            eviction_order: RefCell::default(),
+            unevictable: Cell::default(),
         }
     }
 
@@ -174,26 +174,27 @@ impl<D: Disk> TailPool<D> {
 
     fn is_above_limit(&self) -> bool {
         let lent = self.lent.get();
-        let left = self.limit.get().saturating_sub(lent);
-        self.held.get() > left.max(self.usual.min(self.limit.get()))
+        let available = self.limit.get().saturating_sub(lent);
+        self.used_bytes.get() > available.max(self.initial_limit.min(self.limit.get()))
     }
 
     /// Whether the limit is above its initial value. If so, even idle logs keep their pages.
     pub(crate) fn is_grown(&self) -> bool {
-        self.limit.get() > self.usual
+        self.limit.get() > self.initial_limit
     }
 
     /// Evicts some pages that exceed the limit. Returns whether more can be evicted.
     pub(crate) fn trim(&self) -> bool {
         for _ in 0..EVICTIONS_PER_CALL {
-            if !self.is_above_limit() || self.stuck.get() > self.in_order.borrow().len() {
-                self.stuck.set(0);
-                self.forget_released();
+            if !self.is_above_limit() || self.unevictable.get() > self.eviction_order.borrow().len()
+            {
+                self.unevictable.set(0);
+                self.prune_released();
                 return false;
             }
             match self.evict_next() {
-                Some(Evicted::Gone) => self.stuck.set(0),
-                Some(Evicted::Stuck) => self.stuck.set(self.stuck.get() + 1),
+                Some(Evicted::Released) => self.unevictable.set(0),
+                Some(Evicted::Unwritten) => self.unevictable.set(self.unevictable.get() + 1),
                 None => return false,
             }
         }
@@ -203,19 +204,19 @@ impl<D: Disk> TailPool<D> {
     /// Creates an empty tail for a log whose data below `written` is on the device.
     pub(crate) fn tail(&self, written: Offset) -> Rc<RefCell<Tail<D>>> {
         let pages = VecDeque::new();
-        let held = Rc::clone(&self.held);
+        let used_bytes = Rc::clone(&self.used_bytes);
         Rc::new(RefCell::new(Tail {
             pages,
             next_number: 0,
             written,
-            held,
+            used_bytes,
         }))
     }
 
     /// Adds a newly submitted page.
     pub(crate) fn push(&self, tail: &Rc<RefCell<Tail<D>>>, page: TailPage<D>) {
-        let before = self.held.get();
-        self.held.set(before + page.memory);
+        let before = self.used_bytes.get();
+        self.used_bytes.set(before + page.memory);
         let number = {
             let mut tail = tail.borrow_mut();
             let number = tail.next_number;
@@ -223,7 +224,7 @@ impl<D: Disk> TailPool<D> {
             tail.pages.push_back(TailPage { number, ..page });
             number
         };
-        self.in_order
+        self.eviction_order
             .borrow_mut()
             .push_back((Rc::downgrade(tail), number));
         if self.is_above_limit() {
@@ -234,54 +235,54 @@ impl<D: Disk> TailPool<D> {
 
     /// Returns the memory held by all pages.
     pub(crate) fn bytes(&self) -> usize {
-        self.held.get()
+        self.used_bytes.get()
     }
 
     /// Evicts pages until the usage is within the limit, or at least no higher than `before`.
     fn evict(&self, before: usize) {
-        let (mut ignored, mut looked_at) = (0, 0);
+        let (mut ignored, mut examined) = (0, 0);
         while self.is_above_limit() && ignored < MAX_SKIPPED_PAGES {
-            if looked_at >= EVICTIONS_PER_CALL && self.held.get() <= before {
+            if examined >= EVICTIONS_PER_CALL && self.used_bytes.get() <= before {
                 break;
             }
-            looked_at += 1;
+            examined += 1;
             match self.evict_next() {
-                Some(Evicted::Gone) => {}
-                Some(Evicted::Stuck) => ignored += 1,
+                Some(Evicted::Released) => {}
+                Some(Evicted::Unwritten) => ignored += 1,
                 None => return,
             }
         }
-        self.forget_released();
+        self.prune_released();
     }
 
     /// Evicts the oldest page. If it cannot be evicted yet, it moves to the back of the queue.
     fn evict_next(&self) -> Option<Evicted> {
-        let (tail, number) = self.in_order.borrow_mut().pop_front()?;
+        let (tail, number) = self.eviction_order.borrow_mut().pop_front()?;
         let Some(alive) = tail.upgrade() else {
-            return Some(Evicted::Gone);
+            return Some(Evicted::Released);
         };
         let mut alive = alive.borrow_mut();
         let first = alive.pages.front().map(|first| first.number);
         let Some(first) = first.filter(|first| *first <= number) else {
-            return Some(Evicted::Gone);
+            return Some(Evicted::Released);
         };
-        let mut in_order = self.in_order.borrow_mut();
+        let mut in_order = self.eviction_order.borrow_mut();
         if !alive.evict_first() {
             in_order.push_back((tail, number));
-            return Some(Evicted::Stuck);
+            return Some(Evicted::Unwritten);
         }
         if first < number {
             // An older page, whose entry had been requeued, was evicted instead. This entry's page
             // remains.
             in_order.push_front((tail, number));
         }
-        Some(Evicted::Gone)
+        Some(Evicted::Released)
     }
 
     /// Drops the leading entries whose pages were already released by other means.
-    fn forget_released(&self) {
-        let mut in_order = self.in_order.borrow_mut();
-        let gone = |(tail, number): &Entry<D>| {
+    fn prune_released(&self) {
+        let mut in_order = self.eviction_order.borrow_mut();
+        let is_released = |(tail, number): &Entry<D>| {
             tail.upgrade().is_none_or(|tail| {
                 let tail = tail.borrow();
                 tail.pages
@@ -289,7 +290,7 @@ impl<D: Disk> TailPool<D> {
                     .is_none_or(|first| first.number > *number)
             })
         };
-        while in_order.front().is_some_and(gone) {
+        while in_order.front().is_some_and(is_released) {
             in_order.pop_front();
         }
     }
@@ -318,7 +319,7 @@ mod tests {
         }
     }
 
-    fn there(tail: &Rc<RefCell<Tail<MemoryDisk>>>) -> Vec<u64> {
+    fn cached_offsets(tail: &Rc<RefCell<Tail<MemoryDisk>>>) -> Vec<u64> {
         let tail = tail.borrow();
         (0..200)
             .filter(|&at| tail.find(Offset(at)).is_some())
@@ -334,7 +335,7 @@ mod tests {
             tail.borrow_mut().written(Offset(base + 1));
         }
         assert_eq!(pool.bytes(), 8 * BLOCK_LEN);
-        assert_eq!(there(&tail), [3, 4]);
+        assert_eq!(cached_offsets(&tail), [3, 4]);
         drop(tail);
         assert_eq!(pool.bytes(), 0);
     }
@@ -348,8 +349,12 @@ mod tests {
         pool.set_limit(50 * BLOCK_LEN);
         let rounds = (0..100).take_while(|_| pool.trim()).count();
         assert!(rounds > 1, "not all at once");
-        assert_eq!(there(&waiting).len(), 40, "these are the only copies");
-        assert_eq!(there(&written), (90..100).collect::<Vec<_>>());
+        assert_eq!(
+            cached_offsets(&waiting).len(),
+            40,
+            "these are the only copies"
+        );
+        assert_eq!(cached_offsets(&written), (90..100).collect::<Vec<_>>());
         pool.set_limit(0);
         while pool.trim() {}
         assert_eq!(pool.bytes(), 40 * BLOCK_LEN);

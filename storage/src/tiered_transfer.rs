@@ -21,7 +21,7 @@ impl TieredStart {
         let mut from = Decoder::new(bytes);
         let (offset, log_start) = (Offset(from.u64()?), Offset(from.u64()?));
         let tier = from.bytes(TierState::LEN)?.first_chunk();
-        let tier = TierState::decode(tier.ok_or(DecodeError::Short)?);
+        let tier = TierState::decode(tier.ok_or(DecodeError::Truncated)?);
         if offset < log_start || tier.serial > 0 && offset > tier.end {
             return Err(DecodeError::Content("the offset is not in the bucket"));
         }

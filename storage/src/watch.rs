@@ -23,10 +23,10 @@ pub async fn yield_now() {
 pub(crate) async fn try_join_all<E, F: Future<Output = Result<(), E>>>(
     futures: impl Iterator<Item = F>,
 ) -> Result<(), E> {
-    let mut left: Vec<Pin<Box<F>>> = futures.map(Box::pin).collect();
+    let mut pending: Vec<Pin<Box<F>>> = futures.map(Box::pin).collect();
     poll_fn(move |cx| {
         let mut failed = None;
-        left.retain_mut(|future| match future.as_mut().poll(cx) {
+        pending.retain_mut(|future| match future.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => false,
             Poll::Ready(Err(error)) => {
                 failed.get_or_insert(error);
@@ -36,7 +36,7 @@ pub(crate) async fn try_join_all<E, F: Future<Output = Result<(), E>>>(
         });
         match failed {
             Some(error) => Poll::Ready(Err(error)),
-            None if left.is_empty() => Poll::Ready(Ok(())),
+            None if pending.is_empty() => Poll::Ready(Ok(())),
             None => Poll::Pending,
         }
     })
@@ -87,7 +87,7 @@ impl Watch {
         self.next_waiter.set(waiter + 1);
         Changed {
             watch: Rc::clone(self),
-            seen: self.version.get(),
+            seen_version: self.version.get(),
             waiter,
         }
     }
@@ -96,7 +96,7 @@ impl Watch {
 /// See [`Watch::changed`].
 pub(crate) struct Changed {
     watch: Rc<Watch>,
-    seen: u64,
+    seen_version: u64,
     waiter: u64,
 }
 
@@ -104,7 +104,7 @@ impl Future for Changed {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if self.watch.version.get() != self.seen {
+        if self.watch.version.get() != self.seen_version {
             return Poll::Ready(());
         }
         let mut waiting = self.watch.waiting.borrow_mut();
@@ -131,32 +131,32 @@ impl Drop for Changed {
 /// An asynchronous mutex without data.
 #[derive(Default)]
 pub(crate) struct Gate {
-    taken: Cell<bool>,
-    freed: Rc<Watch>,
+    is_locked: Cell<bool>,
+    released: Rc<Watch>,
 }
 
 impl Gate {
     /// Waits until the gate is free, then acquires it. Dropping the pass releases it.
-    pub(crate) async fn enter(self: &Rc<Self>) -> Pass {
-        while self.taken.get() {
-            self.freed.changed().await;
+    pub(crate) async fn enter(self: &Rc<Self>) -> GateGuard {
+        while self.is_locked.get() {
+            self.released.changed().await;
         }
-        self.taken.set(true);
-        Pass(Rc::clone(self))
+        self.is_locked.set(true);
+        GateGuard(Rc::clone(self))
     }
 
-    pub(crate) fn is_taken(&self) -> bool {
-        self.taken.get()
+    pub(crate) fn is_locked(&self) -> bool {
+        self.is_locked.get()
     }
 }
 
 /// A guard that holds a [`Gate`] exclusively.
-pub(crate) struct Pass(Rc<Gate>);
+pub(crate) struct GateGuard(Rc<Gate>);
 
-impl Drop for Pass {
+impl Drop for GateGuard {
     fn drop(&mut self) {
-        self.0.taken.set(false);
-        self.0.freed.notify();
+        self.0.is_locked.set(false);
+        self.0.released.notify();
     }
 }
 
@@ -177,15 +177,15 @@ mod tests {
     #[test]
     fn the_gate_is_mutually_exclusive() {
         let tasks = LocalTasks::new(2);
-        let (gate, inside) = (Rc::new(Gate::default()), Rc::new(Cell::new(0)));
+        let (gate, holders) = (Rc::new(Gate::default()), Rc::new(Cell::new(0)));
         let done = Rc::new(Cell::new(0));
         for _ in 0..10 {
-            let (gate, inside, done) = (Rc::clone(&gate), Rc::clone(&inside), Rc::clone(&done));
+            let (gate, holders, done) = (Rc::clone(&gate), Rc::clone(&holders), Rc::clone(&done));
             tasks.spawn(async move {
                 let _pass = gate.enter().await;
-                assert_eq!(inside.replace(1), 0, "two are inside");
+                assert_eq!(holders.replace(1), 0, "two are inside");
                 yield_now().await;
-                inside.set(0);
+                holders.set(0);
                 done.set(done.get() + 1);
             });
         }

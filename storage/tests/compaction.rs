@@ -25,9 +25,9 @@ fn compacted() -> TopicSettings {
 }
 
 /// A key and a value or tombstone.
-type Written = (u64, Option<u64>);
+type KeyValue = (u64, Option<u64>);
 
-fn frame(records: &[Written], compression: Compression, producer: Option<ProducerStamp>) -> Bytes {
+fn frame(records: &[KeyValue], compression: Compression, producer: Option<ProducerStamp>) -> Bytes {
     let mut builder = BatchBuilder::new();
     for (key, value) in records {
         let key = format!("key {key}");
@@ -47,7 +47,7 @@ fn frame(records: &[Written], compression: Compression, producer: Option<Produce
     out.freeze()
 }
 
-fn append(machine: &Machine, log: &Log<MemoryDisk>, records: &[Written]) {
+fn append(machine: &Machine, log: &Log<MemoryDisk>, records: &[KeyValue]) {
     let compression = Compression::ALL[log.accepted_end().0 as usize % 5];
     log.append(now(), &[frame(records, compression, None)])
         .unwrap();
@@ -71,11 +71,11 @@ fn compact(machine: &Machine, log: &Log<MemoryDisk>, at: i64, memory: usize) -> 
 }
 
 /// All records from `from` on by offset; frames follow each other without a gap.
-fn read(machine: &Machine, log: &Log<MemoryDisk>, from: u64) -> BTreeMap<u64, Written> {
+fn read(machine: &Machine, log: &Log<MemoryDisk>, from: u64) -> BTreeMap<u64, KeyValue> {
     records_in(&machine.read_all(log, Offset(from)))
 }
 
-fn records_in(bytes: &[u8]) -> BTreeMap<u64, Written> {
+fn records_in(bytes: &[u8]) -> BTreeMap<u64, KeyValue> {
     let (mut rest, mut at) = (bytes, None);
     let (mut records, mut scratch) = (BTreeMap::new(), Decompressor::new());
     while !rest.is_empty() {
@@ -98,10 +98,10 @@ fn records_in(bytes: &[u8]) -> BTreeMap<u64, Written> {
 }
 
 /// Returns the highest count of any key in the sealed segments, which end at `end`.
-fn max_per_key(records: &BTreeMap<u64, Written>, end: u64) -> usize {
+fn max_per_key(records: &BTreeMap<u64, KeyValue>, end: u64) -> usize {
     let mut counts = BTreeMap::new();
-    let below = records.range(..end).map(|(_, (key, _))| key);
-    below.for_each(|key| *counts.entry(key).or_insert(0) += 1);
+    let keys = records.range(..end).map(|(_, (key, _))| key);
+    keys.for_each(|key| *counts.entry(key).or_insert(0) += 1);
     counts.into_values().max().unwrap_or(0)
 }
 
@@ -182,7 +182,7 @@ fn tombstones_expire_after_delete_retention() {
     let (log, _) = machine.open();
     append(&machine, &log, &[(7, Some(0)), (8, Some(1))]);
     append(&machine, &log, &[(7, None)]);
-    let more = |at| {
+    let fill_and_compact = |at| {
         fill_others(&machine, &log);
         compact(&machine, &log, at, MEMORY);
         let records = read(&machine, &log, 0);
@@ -192,11 +192,14 @@ fn tombstones_expire_after_delete_retention() {
             records.get(&2).copied(),
         )
     };
-    let (eight, deletion) = (Some((8, Some(1))), Some((7, None)));
+    let (live_record, tombstone) = (Some((8, Some(1))), Some((7, None)));
     let first = now().0 + 50_000;
-    assert_eq!(more(first), (None, eight, deletion));
-    assert_eq!(more(first + 999), (None, eight, deletion));
-    assert_eq!(more(first + 1000), (None, eight, None));
+    assert_eq!(fill_and_compact(first), (None, live_record, tombstone));
+    assert_eq!(
+        fill_and_compact(first + 999),
+        (None, live_record, tombstone)
+    );
+    assert_eq!(fill_and_compact(first + 1000), (None, live_record, None));
 }
 
 /// More than a segment of other keys.
@@ -252,19 +255,19 @@ fn power_loss_at_any_io_point_of_a_compaction() {
         fill(&machine, &log, 80);
         (machine, log)
     };
-    let (whole, log) = prepared();
-    let before = whole.disk.io_points();
-    compact(&whole, &log, now().0, MEMORY);
-    let points = whole.disk.io_points() - before;
-    let newest = newest_values(&read(&whole, &log, 0));
+    let (baseline, log) = prepared();
+    let before = baseline.disk.io_points();
+    compact(&baseline, &log, now().0, MEMORY);
+    let points = baseline.disk.io_points() - before;
+    let newest = newest_values(&read(&baseline, &log, 0));
     assert!(points > 40 && newest.len() == 22, "{points}");
     for point in 0..points {
         let (machine, log) = prepared();
         machine.disk.crash_after(point);
-        let crashing = log.clone();
+        let task_log = log.clone();
         machine
             .tasks
-            .spawn(async move { crashing.compact(now(), MEMORY).await });
+            .spawn(async move { task_log.compact(now(), MEMORY).await });
         machine.tasks.run_until_stalled();
         machine.tasks.kill_all();
         let mut rng = fastrand::Rng::with_seed(point);
@@ -272,7 +275,7 @@ fn power_loss_at_any_io_point_of_a_compaction() {
             0 => machine.disk.kill(&mut rng),
             _ => machine.disk.crash(&mut rng),
         };
-        let machine = Machine::on(disk, point, compacted(), 2);
+        let machine = Machine::with_disk(disk, point, compacted(), 2);
         let (log, report) = machine.open();
         assert_eq!(report.damaged_at, None, "point {point}: {report:?}");
         assert_eq!(log.durable_end(), Offset(803), "point {point}");
@@ -299,7 +302,7 @@ fn power_loss_at_any_io_point_of_a_compaction() {
 }
 
 /// Returns the offset and value of the newest record of each key.
-fn newest_values(records: &BTreeMap<u64, Written>) -> BTreeMap<u64, (u64, Option<u64>)> {
+fn newest_values(records: &BTreeMap<u64, KeyValue>) -> BTreeMap<u64, (u64, Option<u64>)> {
     let newest = records
         .iter()
         .map(|(at, (key, value))| (*key, (*at, *value)));
@@ -317,14 +320,14 @@ fn a_follower_resumes_at_any_offset_with_producer_state() {
             .unwrap();
         leader.write(&log);
     }
-    let whole = copy(&leader, &log, 0, u64::MAX);
+    let all_runs = copy(&leader, &log, 0, u64::MAX);
     compact(&leader, &log, now().0, MEMORY);
     let expected = newest_values(&read(&leader, &log, 0));
     assert!(expected.values().all(|(at, _)| *at > 935));
     for end in (0..1000).step_by(85) {
         let follower = Machine::new(7, compacted());
         let (copied, _) = follower.open();
-        for run in whole.iter().filter(|run| run.end() <= Offset(end)) {
+        for run in all_runs.iter().filter(|run| run.end() <= Offset(end)) {
             copied.append_replica(now(), run).unwrap();
         }
         follower.write(&copied);
@@ -335,19 +338,22 @@ fn a_follower_resumes_at_any_offset_with_producer_state() {
         follower.write(&copied);
         assert_eq!(copied.accepted_end(), Offset(1000));
         assert_eq!(newest_values(&read(&follower, &copied, end)), expected);
-        assert!(copied.is_in_turn(&stamp(0, 300)), "from {end}");
-        assert!(!copied.is_in_turn(&stamp(0, 305)), "from {end}");
+        assert!(copied.is_in_sequence(&stamp(0, 300)), "from {end}");
+        assert!(!copied.is_in_sequence(&stamp(0, 305)), "from {end}");
         assert_eq!(copied.leader_epochs(), log.leader_epochs());
     }
 }
 
 /// Returns what the leader sends to a replica that ends at `from`, as one run per frame.
-fn copy(machine: &Machine, log: &Log<MemoryDisk>, from: u64, below: u64) -> Vec<ReplicaRun> {
+fn copy(machine: &Machine, log: &Log<MemoryDisk>, from: u64, end_offset: u64) -> Vec<ReplicaRun> {
     let log = log.clone();
     machine.run(async move {
         let (mut at, mut sent) = (Offset(from), Vec::new());
         while at < log.ends().streamable {
-            let runs = log.read_for_replica(at, 1, Offset(below)).await.unwrap();
+            let runs = log
+                .read_for_replica(at, 1, Offset(end_offset))
+                .await
+                .unwrap();
             for run in runs {
                 let bytes = Bytes::copy_from_slice(run.as_bytes());
                 let run = ReplicaRun::check(ID, vec![bytes]).unwrap();
@@ -371,11 +377,11 @@ fn damage_aborts_a_pass_safely() {
     machine.disk.flip(path, 5000, 3).unwrap();
     let (log, report) = machine.restart();
     assert_eq!(report.damaged_at, None, "it is met when it is read");
-    let nothing_but_damage = Compacted {
-        found_damage: true,
+    let corruption_only = Compacted {
+        found_corruption: true,
         ..Compacted::default()
     };
-    assert_eq!(compact(&machine, &log, now().0, MEMORY), nothing_but_damage);
+    assert_eq!(compact(&machine, &log, now().0, MEMORY), corruption_only);
     assert_eq!(machine.disk.files("/data".as_ref()), files);
     machine.disk.flip(path, 5000, 3).unwrap();
     assert!(compact(&machine, &log, now().0, MEMORY).records_removed > 0);
@@ -390,14 +396,14 @@ fn truncation_aborts_a_pass_and_ends_at_a_frame_boundary() {
         if seed % 2 == 0 {
             compact(&machine, &log, now().0, MEMORY);
         }
-        let compacting = log.clone();
+        let task_log = log.clone();
         let pass = machine
             .tasks
-            .spawn(async move { compacting.compact(now(), MEMORY).await });
-        let cutting = log.clone();
+            .spawn(async move { task_log.compact(now(), MEMORY).await });
+        let truncating_log = log.clone();
         let to = 205 + seed * 10;
         machine
-            .run(async move { cutting.truncate(Offset(to)).await })
+            .run(async move { truncating_log.truncate(Offset(to)).await })
             .unwrap();
         machine.run(pass).unwrap();
         let end = log.accepted_end().0;
@@ -426,7 +432,7 @@ fn any_corrupt_byte_of_a_compacted_log_is_detected() {
         for byte in (0..len).step_by(3) {
             let disk = machine.disk.prefix(0, byte);
             disk.flip(&path, byte, (byte % 8) as u8).unwrap();
-            let machine = Machine::on(disk, 9, compacted(), 2);
+            let machine = Machine::with_disk(disk, 9, compacted(), 2);
             let (log, report) = machine.open();
             let context = format!("{} byte {byte}: {report:?}", path.display());
             let reader = log.clone();
@@ -445,7 +451,7 @@ fn any_corrupt_byte_of_a_compacted_log_is_detected() {
             right.split_off(&read_to.0);
             assert_eq!(records_in(&bytes), right, "{context}");
             let last_write = end.0 - 5;
-            let is_reported = log.latched().is_some() || log.durable_end() == end;
+            let is_reported = log.latch_reason().is_some() || log.durable_end() == end;
             assert!(
                 is_reported || read_to.0 >= last_write,
                 "{context}: {read_to}"

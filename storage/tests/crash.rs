@@ -29,7 +29,7 @@ fn busy_settings(caching: bool) -> TopicSettings {
     }
 }
 
-fn live(machine: &Machine, witness: &Rc<Witness>, rounds: u64) {
+fn run_workload(machine: &Machine, witness: &Rc<Witness>, rounds: u64) {
     let storage = machine.storage.clone();
     let (settings, epoch) = (machine.settings.clone(), LeaderEpoch(machine.epoch));
     let witness = Rc::clone(witness);
@@ -67,7 +67,7 @@ fn check(machine: &mut Machine, witness: &Rc<Witness>, point: u64) {
     let (log, report) = machine.open();
     let context = format!("crash at point {point}: {report:?}");
     assert_eq!(report.damaged_at, None, "{context}");
-    assert_eq!(log.latched(), None, "{context}");
+    assert_eq!(log.latch_reason(), None, "{context}");
     assert!(
         log.durable_end().0 >= witness.acked.get(),
         "lost, {context}"
@@ -95,33 +95,33 @@ fn check(machine: &mut Machine, witness: &Rc<Witness>, point: u64) {
     );
 }
 
-fn crash_everywhere(caching: bool, step: u64) {
+fn crash_at_every_point(caching: bool, step: u64) {
     let rounds = 24;
-    let whole = Machine::new(1, busy_settings(caching));
-    live(&whole, &Rc::default(), rounds);
-    let points = whole.disk.io_points();
+    let baseline = Machine::new(1, busy_settings(caching));
+    run_workload(&baseline, &Rc::default(), rounds);
+    let points = baseline.disk.io_points();
     assert!(points > 300, "{points}");
     for point in (0..points).step_by(step as usize) {
         let disk = MemoryDisk::new(1);
         disk.crash_after(point);
-        let machine = Machine::on(disk.clone(), 1, busy_settings(caching), 1);
+        let machine = Machine::with_disk(disk.clone(), 1, busy_settings(caching), 1);
         let witness = Rc::default();
-        live(&machine, &witness, rounds);
+        run_workload(&machine, &witness, rounds);
         machine.tasks.kill_all();
         let after = disk.crash(&mut fastrand::Rng::with_seed(point));
-        let mut machine = Machine::on(after, point, busy_settings(caching), 2);
+        let mut machine = Machine::with_disk(after, point, busy_settings(caching), 2);
         check(&mut machine, &witness, point);
     }
 }
 
 #[test]
 fn power_loss_at_any_io_point() {
-    crash_everywhere(false, 1);
+    crash_at_every_point(false, 1);
 }
 
 #[test]
 fn power_loss_at_any_io_point_with_cached_writes() {
-    crash_everywhere(true, 2);
+    crash_at_every_point(true, 2);
 }
 
 #[test]
@@ -129,20 +129,20 @@ fn power_loss_again_during_recovery() {
     for seed in 0..150 {
         let disk = MemoryDisk::new(seed);
         disk.crash_after(200 + seed * 3);
-        let machine = Machine::on(disk.clone(), seed, busy_settings(seed % 2 == 0), 1);
+        let machine = Machine::with_disk(disk.clone(), seed, busy_settings(seed % 2 == 0), 1);
         let witness = Rc::default();
-        live(&machine, &witness, 60);
+        run_workload(&machine, &witness, 60);
         machine.tasks.kill_all();
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut disk = disk.crash(&mut rng);
         for incarnation in 2..5 {
             disk.crash_after(rng.u64(0..40));
-            let machine = Machine::on(disk.clone(), seed, busy_settings(false), incarnation);
-            live(&machine, &witness, 3);
+            let machine = Machine::with_disk(disk.clone(), seed, busy_settings(false), incarnation);
+            run_workload(&machine, &witness, 3);
             machine.tasks.kill_all();
             disk = disk.crash(&mut rng);
         }
-        let mut machine = Machine::on(disk, seed, busy_settings(false), 9);
+        let mut machine = Machine::with_disk(disk, seed, busy_settings(false), 9);
         check(&mut machine, &witness, seed);
     }
 }
@@ -160,7 +160,7 @@ fn power_loss_during_truncation() {
         machine.tasks.run_until_stalled();
         machine.tasks.kill_all();
         let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
-        let machine = Machine::on(disk, point, small(), 2);
+        let machine = Machine::with_disk(disk, point, small(), 2);
         let (log, report) = machine.open();
         assert_eq!(report.damaged_at, None, "point {point}: {report:?}");
         let end = log.durable_end().0;
@@ -199,12 +199,12 @@ fn a_full_disk_rejects_writes_and_recovers() {
                 sequence += 10;
             } else {
                 rejected += 1;
-                assert_eq!(log.latched(), Some(Latch::Full));
+                assert_eq!(log.latch_reason(), Some(Latch::Full));
                 assert_eq!(log.accepted_end(), before, "nothing of the failure is left");
             }
         }
         assert!((1..190).contains(&rejected), "{rejected}");
-        assert_eq!(log.latched(), None);
+        assert_eq!(log.latch_reason(), None);
         let end = log.durable_end().0;
         assert_eq!(end, sequence as u64);
         assert_eq!(machine.records(&log, Offset(0)), expected(0..end));
@@ -225,7 +225,7 @@ fn a_full_disk_keeps_acknowledged_cached_records() {
     machine.disk.set_capacity(Some(40 << 10));
     let (log, _) = machine.open();
     let mut time = now().0;
-    while log.latched().is_none() {
+    while log.latch_reason().is_none() {
         append(&log, log.accepted_end().0);
         machine.write(&log);
     }
@@ -235,7 +235,7 @@ fn a_full_disk_keeps_acknowledged_cached_records() {
     time += 5_000;
     let keeper = log.clone();
     machine.run(async move { keeper.maintain(Timestamp(time)).await });
-    assert_eq!(log.latched(), None);
+    assert_eq!(log.latch_reason(), None);
     let flusher = log.clone();
     machine.run(async move { flusher.flush().await }).unwrap();
     assert_eq!(log.durable_end(), acked);
@@ -260,12 +260,12 @@ fn a_failed_write_latches_until_restart() {
             }
             acked = acked.max(log.ack_end().0);
         }
-        assert!(matches!(log.latched(), Some(Latch::Failed(_))));
+        assert!(matches!(log.latch_reason(), Some(Latch::Failed(_))));
         assert_eq!((log.accepted_end().0, log.next_deadline()), (acked, None));
         assert_eq!(machine.records(&log, Offset(0)), expected(0..acked));
         drop(log);
         let (log, report) = machine.restart();
-        assert_eq!((report.damaged_at, log.latched()), (None, None));
+        assert_eq!((report.damaged_at, log.latch_reason()), (None, None));
         assert!(log.durable_end().0 >= acked);
         let end = log.durable_end().0;
         assert_eq!(machine.records(&log, Offset(0)), expected(0..end));
@@ -297,15 +297,15 @@ fn any_corrupt_byte_is_detected() {
         for byte in (0..len).step_by(3) {
             let disk = machine.disk.prefix(0, byte);
             disk.flip(&path, byte, (byte % 8) as u8).unwrap();
-            let machine = Machine::on(disk, 7, settings.clone(), 2);
+            let machine = Machine::with_disk(disk, 7, settings.clone(), 2);
             let (log, _) = machine.open();
             let context = format!("{} byte {byte}", path.display());
-            read_what_is_right(&machine, &log, end, &context);
+            read_and_verify(&machine, &log, end, &context);
         }
     }
 }
 
-fn read_what_is_right(
+fn read_and_verify(
     machine: &Machine,
     log: &millrace_storage::Log<MemoryDisk>,
     end: u64,
@@ -313,7 +313,7 @@ fn read_what_is_right(
 ) {
     assert_eq!(log.log_start().0, 5, "{context}");
     let reader = log.clone();
-    let (bytes, complete) = machine.run(async move {
+    let (bytes, is_complete) = machine.run(async move {
         let (mut at, mut bytes) = (Offset(5), Vec::new());
         while at < Offset(end) {
             let Ok(runs) = reader.read(at, 500, Offset(u64::MAX)).await else {
@@ -333,9 +333,9 @@ fn read_what_is_right(
     assert_eq!(records, expected(0..read_to), "{context}");
     let last_write = end - 10;
     let is_reported =
-        log.latched().is_some() || read_to >= last_write || log.durable_end().0 == end;
+        log.latch_reason().is_some() || read_to >= last_write || log.durable_end().0 == end;
     assert!(
-        complete || is_reported,
+        is_complete || is_reported,
         "{context}: {read_to} of {end}, and nobody is told"
     );
 }

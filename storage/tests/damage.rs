@@ -7,7 +7,7 @@ mod rebuilding;
 
 use millrace_model::{Offset, TopicSettings};
 use millrace_storage::disk::memory::MemoryDisk;
-use millrace_storage::{ChangeError, Latch, Log, Lost, read_only};
+use millrace_storage::{ChangeError, Latch, Log, LostRange, read_only};
 use std::path::{Path, PathBuf};
 use support::{ID, Machine, expected, frame, now, small, stamp};
 
@@ -26,27 +26,27 @@ fn segments(machine: &Machine) -> Vec<(PathBuf, u64)> {
 }
 
 /// Returns the position of the `nth` occurrence of this magic in a file.
-fn place(machine: &Machine, path: &Path, magic: &[u8], nth: usize) -> u64 {
+fn magic_position(machine: &Machine, path: &Path, magic: &[u8], nth: usize) -> u64 {
     let bytes = machine.disk.content(path).unwrap();
-    let mut places = (0..bytes.len())
+    let mut positions = (0..bytes.len())
         .step_by(16)
         .filter(|at| bytes[*at..].starts_with(magic));
-    places.nth(nth).unwrap() as u64
+    positions.nth(nth).unwrap() as u64
 }
 
-fn skip(machine: &Machine, log: &MemoryLog) -> Result<Vec<Lost>, ChangeError> {
+fn skip(machine: &Machine, log: &MemoryLog) -> Result<Vec<LostRange>, ChangeError> {
     let log = log.clone();
     machine.run(async move { log.skip_damage(&[]).await })
 }
 
 /// Reads the whole log, skipping lost ranges.
-fn check(machine: &Machine, log: &MemoryLog, lost: &[Lost], end: u64) {
-    let mut left = expected(0..end);
-    left.retain(|(offset, _)| {
-        let is_lost = |lost: &Lost| (lost.from.0..lost.to.0).contains(offset);
+fn check(machine: &Machine, log: &MemoryLog, lost: &[LostRange], end: u64) {
+    let mut surviving = expected(0..end);
+    surviving.retain(|(offset, _)| {
+        let is_lost = |lost: &LostRange| (lost.from.0..lost.to.0).contains(offset);
         !lost.iter().any(is_lost)
     });
-    assert_eq!(machine.records(log, Offset(0)), left);
+    assert_eq!(machine.records(log, Offset(0)), surviving);
 }
 
 #[test]
@@ -63,15 +63,15 @@ fn the_last_segment_loses_one_batch_and_continues() {
         machine.fill(&log, 20);
         drop(log);
         let path = segments(&machine)[0].0.clone();
-        let at = place(&machine, &path, magic, nth);
+        let at = magic_position(&machine, &path, magic, nth);
         machine.disk.flip(&path, at + 20, 1).unwrap();
         let (log, report) = machine.restart();
         assert!(report.damaged_at.is_some() && log.has_damage());
-        assert!(matches!(log.latched(), Some(Latch::Damaged { .. })));
+        assert!(matches!(log.latch_reason(), Some(Latch::Damaged { .. })));
         let lost = skip(&machine, &log).unwrap();
         let records: u64 = lost.iter().map(|lost| lost.to.0 - lost.from.0).sum();
         assert_eq!(records, lost_records, "{magic:?} {nth}: {lost:?}");
-        assert_eq!((log.latched(), log.has_damage()), (None, false));
+        assert_eq!((log.latch_reason(), log.has_damage()), (None, false));
         assert_eq!(log.accepted_end(), Offset(200));
         check(&machine, &log, &lost, 200);
         machine.fill(&log, 5);
@@ -91,7 +91,7 @@ fn damage_in_a_sealed_segment_preserves_later_records() {
     drop(log);
     let files = segments(&machine);
     assert!(files.len() > 3);
-    let at = place(&machine, &files[1].0, b"MRF1", 5);
+    let at = magic_position(&machine, &files[1].0, b"MRF1", 5);
     machine.disk.flip(&files[1].0, at + 100, 3).unwrap();
     let (log, report) = machine.restart();
     assert_eq!(
@@ -125,7 +125,7 @@ fn damage_in_a_sealed_segment_preserves_later_records() {
             .await
     });
     assert_eq!(runs.unwrap().last().unwrap().next, from);
-    assert_eq!(log.lost_at(from), Some(lost[0]));
+    assert_eq!(log.lost_range_at(from), Some(lost[0]));
     machine.fill(&log, 60);
     drop(log);
     let (log, report) = machine.restart();
@@ -142,7 +142,7 @@ fn damage_is_skipped_up_to_the_offset_of_an_unfinished_truncation() {
         let path = segments(&machine)[0].0.clone();
         for nth in frames.clone() {
             for magic in [b"MRW1", b"MRF1"] {
-                let at = place(&machine, &path, magic, nth);
+                let at = magic_position(&machine, &path, magic, nth);
                 machine.disk.flip(&path, at + 20, 1).unwrap();
             }
         }
@@ -152,7 +152,7 @@ fn damage_is_skipped_up_to_the_offset_of_an_unfinished_truncation() {
         let lost = skip(&machine, &log).unwrap();
         let ranges: Vec<_> = lost.iter().map(|it| (it.from.0, it.to.0)).collect();
         assert_eq!(ranges, [(30, lost_to)], "{frames:?}");
-        assert_eq!((log.latched(), log.accepted_end()), (None, Offset(50)));
+        assert_eq!((log.latch_reason(), log.accepted_end()), (None, Offset(50)));
         machine.fill(&log, 5);
         drop(log);
         let (log, report) = machine.restart();
@@ -190,8 +190,8 @@ fn a_zeroed_range_over_several_writes_is_one_loss() {
     machine.fill(&log, 50);
     drop(log);
     let path = segments(&machine)[0].0.clone();
-    let from = place(&machine, &path, b"MRF1", 10) + 16;
-    let to = place(&machine, &path, b"MRF1", 17) + 300;
+    let from = magic_position(&machine, &path, b"MRF1", 10) + 16;
+    let to = magic_position(&machine, &path, b"MRF1", 17) + 300;
     for byte in (from..to).step_by(8) {
         machine.disk.flip(&path, byte, 0).unwrap();
     }
@@ -210,7 +210,7 @@ fn a_crash_while_skipping_damage_loses_no_more_records() {
         machine.fill(&log, 60);
         drop(log);
         let files = segments(&machine);
-        let at = place(&machine, &files[1].0, b"MRF1", 4);
+        let at = magic_position(&machine, &files[1].0, b"MRF1", 4);
         machine.disk.flip(&files[1].0, at + 100, 3).unwrap();
         let (log, _) = machine.restart();
         let handle = log.clone();
@@ -224,7 +224,7 @@ fn a_crash_while_skipping_damage_loses_no_more_records() {
             machine.disk.cancel_crash();
         }
         let mut rng = fastrand::Rng::with_seed(point);
-        let mut next = Machine::on(machine.disk.crash(&mut rng), 6, small(), 9);
+        let mut next = Machine::with_disk(machine.disk.crash(&mut rng), 6, small(), 9);
         let (log, _) = next.open();
         let (handle, bases) = (log.clone(), [Offset(first_offset(&files[1].0))]);
         let result = next.run(async move { handle.skip_damage(&bases).await });
@@ -253,7 +253,7 @@ fn replicated_records_are_truncated_to_be_copied_again() {
     drop(log);
     let files = segments(&machine);
     let last = files.last().unwrap();
-    let at = place(&machine, &last.0, b"MRF1", 1);
+    let at = magic_position(&machine, &last.0, b"MRF1", 1);
     machine.disk.flip(&last.0, at + 100, 3).unwrap();
     let (log, _) = machine.restart();
     assert!(log.has_damage());
@@ -291,20 +291,20 @@ fn records_deleted_mid_segment_are_readable_only_by_replicas() {
 }
 
 /// The file position and first offset of a frame.
-struct Stored {
+struct StoredFrame {
     path: PathBuf,
     bytes: std::ops::Range<u64>,
     base: u64,
 }
 
-fn frames(machine: &Machine) -> Vec<Stored> {
+fn frames(machine: &Machine) -> Vec<StoredFrame> {
     let mut frames = Vec::new();
     for (path, _) in segments(machine) {
         let content = machine.disk.content(&path).unwrap();
         let number = |at: usize| u32::from_le_bytes(content[at..at + 4].try_into().unwrap());
         for at in (0..content.len()).step_by(16) {
             if content[at..].starts_with(b"MRF1") {
-                frames.push(Stored {
+                frames.push(StoredFrame {
                     path: path.clone(),
                     bytes: at as u64..at as u64 + u64::from(number(at + 8)),
                     base: u64::from(number(at + 16)),
@@ -334,13 +334,13 @@ fn random_damage_loses_only_affected_batches() {
             .unwrap();
         drop(log);
         let (stored, files) = (frames(&machine), segments(&machine));
-        let mut hit = Vec::new();
+        let mut corrupted = Vec::new();
         for _ in 0..rng.usize(1..5) {
             let (path, len) = &files[rng.usize(..files.len())];
             let byte = rng.u64(..*len);
             machine.disk.flip(path, byte, rng.u8(..8)).unwrap();
-            let is_hit = |frame: &&Stored| frame.path == *path && frame.bytes.contains(&byte);
-            hit.extend(stored.iter().filter(is_hit).map(|frame| frame.base));
+            let is_hit = |frame: &&StoredFrame| frame.path == *path && frame.bytes.contains(&byte);
+            corrupted.extend(stored.iter().filter(is_hit).map(|frame| frame.base));
         }
         let (log, _) = machine.restart();
         let (disk, handle) = (machine.disk.clone(), log.clone());
@@ -362,8 +362,8 @@ fn random_damage_loses_only_affected_batches() {
             .flat_map(|lost| (lost.from.0..lost.to.0).step_by(10))
         {
             assert!(
-                hit.contains(&base),
-                "seed {seed}: {base} is lost, hit was {hit:?}"
+                corrupted.contains(&base),
+                "seed {seed}: {base} is lost, hit was {corrupted:?}"
             );
         }
         assert_eq!(log.accepted_end().0, end, "seed {seed}");
@@ -387,7 +387,7 @@ fn truncating_the_only_segment_keeps_earlier_producer_state() {
     machine
         .run(async move { log.set_log_start(start).await })
         .unwrap();
-    let at = place(&machine, &last, b"MRF1", 1);
+    let at = magic_position(&machine, &last, b"MRF1", 1);
     machine.disk.flip(&last, at + 100, 3).unwrap();
     let (log, _) = machine.restart();
     machine.run(async move { log.cut_damage().await }).unwrap();

@@ -42,8 +42,8 @@ mod on_files {
             DirectIo::Supported => contract(&FileDisk::direct(), &dir.join("data")).await,
             DirectIo::Rejected(reason) => {
                 eprintln!("SKIPPED direct-io: {reason}");
-                if let Some(skips) = std::env::var_os("MILLRACE_SKIPS") {
-                    let file = Path::new(&skips).join("direct-io");
+                if let Some(skip_log) = std::env::var_os("MILLRACE_SKIPS") {
+                    let file = Path::new(&skip_log).join("direct-io");
                     std::fs::write(file, reason.to_string()).unwrap();
                 }
             }
@@ -132,14 +132,14 @@ async fn opening<D: Disk>(disk: &D, root: &Path, durability: Durability) {
         .open(&path, OpenMode::CreateNew(durability))
         .await
         .unwrap();
-    let again = disk
+    let error = disk
         .open(&path, OpenMode::CreateNew(durability))
         .await
         .err()
         .unwrap();
-    assert_eq!(again.source.kind(), std::io::ErrorKind::AlreadyExists);
+    assert_eq!(error.source.kind(), std::io::ErrorKind::AlreadyExists);
     assert_eq!(
-        (again.operation, again.path.as_path()),
+        (error.operation, error.path.as_path()),
         ("open", path.as_path())
     );
     file.write_at(&page(disk, 1, 1), 0).await.unwrap();
@@ -198,13 +198,13 @@ async fn sharing<D: Disk>(disk: &D, root: &Path, durability: Durability) {
     file.write_at(&written, 0).await.unwrap();
     let read = file.read_at(BLOCK, BLOCK_LEN).await.unwrap();
     file.write_at(&read, 2 * BLOCK).await.unwrap();
-    let kept = read.clone();
+    let retained = read.clone();
     drop(read);
     file.write_at(&page(disk, 9, 2), 0).await.unwrap();
     assert!(written.as_ref() == blocks([5, 6]));
-    assert!(kept.as_ref() == blocks([6]));
-    let all = file.read_at(0, 3 * BLOCK_LEN).await.unwrap();
-    assert!(all.as_ref() == blocks([9, 10, 6]));
+    assert!(retained.as_ref() == blocks([6]));
+    let content = file.read_at(0, 3 * BLOCK_LEN).await.unwrap();
+    assert!(content.as_ref() == blocks([9, 10, 6]));
     disk.remove_file(&path).await.unwrap();
 }
 

@@ -58,7 +58,7 @@ fn a_scan_is_complete_with_any_read_size() {
 }
 
 #[test]
-fn a_scan_leaves_most_of_the_cache_to_others() {
+fn a_scan_uses_a_small_part_of_the_cache() {
     let (machine, log) = long_log();
     let (bytes, max) = scan(&machine, &log, 50_000);
     let limit = limits().read_cache_bytes as u64;
@@ -67,8 +67,8 @@ fn a_scan_leaves_most_of_the_cache_to_others() {
         "it is longer than the cache"
     );
     assert!(max < limit * 7 / 8, "{max} bytes were in the cache");
-    let rest = machine.storage.stats().cached_bytes;
-    assert!(rest <= limit / 4, "{rest} bytes are left");
+    let cached_bytes = machine.storage.stats().cached_bytes;
+    assert!(cached_bytes <= limit / 4, "{cached_bytes} bytes are left");
 }
 
 #[test]
@@ -83,8 +83,11 @@ fn reread_data_is_cached_if_memory_allows() {
     assert!(after_one <= limits().read_cache_bytes as u64 / 4);
     scan(&machine, &log, 50_000);
     scan(&machine, &log, 50_000);
-    let rest = machine.storage.stats().cached_bytes;
-    assert!(rest >= bytes.len() as u64, "{rest} bytes are left");
+    let cached_bytes = machine.storage.stats().cached_bytes;
+    assert!(
+        cached_bytes >= bytes.len() as u64,
+        "{cached_bytes} bytes are left"
+    );
 }
 
 #[test]
@@ -97,18 +100,21 @@ fn damage_is_reported_only_when_reached() {
     // Corrupt the fifth block, which read-ahead from the first would include.
     machine.disk.flip(path, 600_000, 3).unwrap();
     let reading = log.clone();
-    let (got, error) = machine.run(async move {
-        let (mut at, mut got) = (Offset(0), 0);
+    let (bytes_read, error) = machine.run(async move {
+        let (mut at, mut bytes_read) = (Offset(0), 0);
         loop {
             match reading.read(at, 10_000_000, Offset(u64::MAX)).await {
                 Ok(runs) => {
                     at = runs.last().expect("there is more").next;
-                    got += runs.iter().map(|run| run.as_bytes().len()).sum::<usize>();
+                    bytes_read += runs.iter().map(|run| run.as_bytes().len()).sum::<usize>();
                 }
-                Err(error) => return (got, error),
+                Err(error) => return (bytes_read, error),
             }
         }
     });
-    assert!((400_000..600_000).contains(&got), "{got} bytes before it");
+    assert!(
+        (400_000..600_000).contains(&bytes_read),
+        "{bytes_read} bytes before it"
+    );
     assert!(matches!(error, ReadError::Damaged { .. }), "{error}");
 }

@@ -33,9 +33,9 @@ fn open_journal(machine: &Machine) {
 fn journaled(machine: &Machine) -> Log<MemoryDisk> {
     open_journal(machine);
     let (log, _) = machine.open();
-    let using = log.clone();
+    let task_log = log.clone();
     machine
-        .run(async move { using.use_journal().await })
+        .run(async move { task_log.use_journal().await })
         .unwrap();
     log
 }
@@ -57,7 +57,7 @@ fn after_crash(machine: &Machine, seed: u64) -> Machine {
     machine.tasks.kill_all();
     let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(seed));
     let settings = (*machine.settings).clone();
-    Machine::on(disk, seed, settings, machine.epoch + 1)
+    Machine::with_disk(disk, seed, settings, machine.epoch + 1)
 }
 
 /// Restarts after a power loss and opens the journal and the log.
@@ -120,7 +120,7 @@ fn records_only_in_the_journal_are_readable_and_recovered() {
 }
 
 #[test]
-fn the_tail_counts_the_whole_blocks_that_small_runs_keep() {
+fn tail_cache_accounts_for_full_blocks_of_small_runs() {
     let machine = Machine::new(1, small());
     let log = journaled(&machine);
     for _ in 0..5 {
@@ -169,14 +169,17 @@ fn a_full_journal_falls_back_to_direct_writes() {
 }
 
 #[test]
-fn the_journal_of_another_broker_adds_nothing_to_a_replica_of_the_same_partition() {
-    let theirs = Machine::new(31, small());
-    let log = journaled(&theirs);
+fn another_brokers_journal_is_not_replayed() {
+    let other_machine = Machine::new(31, small());
+    let log = journaled(&other_machine);
     for _ in 0..5 {
-        journal(&theirs, &log);
+        journal(&other_machine, &log);
     }
-    let (path, _) = theirs.disk.files(Path::new("/data/journal")).remove(0);
-    let bytes = theirs.disk.content(&path).unwrap();
+    let (path, _) = other_machine
+        .disk
+        .files(Path::new("/data/journal"))
+        .remove(0);
+    let bytes = other_machine.disk.content(&path).unwrap();
 
     let machine = Machine::new(32, small());
     machine.fill(&journaled(&machine), 1);
@@ -215,7 +218,7 @@ fn a_log_with_an_unknown_generation_is_not_shortened() {
     }
     open_journal(&machine);
     let (log, _) = machine.open();
-    assert!(matches!(log.latched(), Some(Latch::Damaged { .. })));
+    assert!(matches!(log.latch_reason(), Some(Latch::Damaged { .. })));
 }
 
 #[test]
@@ -270,7 +273,7 @@ fn runs(machine: &Machine) -> usize {
 }
 
 #[test]
-fn a_drained_journal_is_empty_and_its_logs_need_none() {
+fn logs_recover_without_a_drained_journal() {
     let machine = Machine::new(8, small());
     let log = journaled(&machine);
     for _ in 0..4 {
@@ -318,10 +321,14 @@ fn a_crash_during_a_drain_loses_nothing() {
         let storage = crashed.storage.clone();
         let drained = async move { storage.drain_journal(0, now()).await.is_ok() };
         assert!(crashed.tasks.block_on(drained).is_err(), "it crashed");
-        let again = after_crash(&crashed, point);
-        drain(&again);
-        let (log, _) = again.open();
-        assert_eq!(again.records(&log, Offset(0)), expected(0..40), "{point}");
+        let restarted = after_crash(&crashed, point);
+        drain(&restarted);
+        let (log, _) = restarted.open();
+        assert_eq!(
+            restarted.records(&log, Offset(0)),
+            expected(0..40),
+            "{point}"
+        );
     }
 }
 
@@ -354,9 +361,9 @@ fn statistics_show_journal_contents_and_their_owners() {
             .await
     };
     let (other, _) = machine.run(opening).unwrap();
-    let using = other.clone();
+    let task_log = other.clone();
     machine
-        .run(async move { using.use_journal().await })
+        .run(async move { task_log.use_journal().await })
         .unwrap();
     let stats = || machine.storage.journal_stats().unwrap();
     let empty = stats();
@@ -367,19 +374,23 @@ fn statistics_show_journal_contents_and_their_owners() {
         .unwrap();
     assert!(other.join_journal());
     write_journal(&machine);
-    let held = stats();
+    let before_flush = stats();
     assert_eq!(
-        (held.writes, held.runs, held.written_bytes),
+        (
+            before_flush.writes,
+            before_flush.runs,
+            before_flush.written_bytes
+        ),
         (2, 2, 2 * 4096)
     );
-    assert_eq!(held.free_blocks, empty.free_blocks - 2);
-    assert!(held.held_bytes > 1_000 && !held.has_failed);
+    assert_eq!(before_flush.free_blocks, empty.free_blocks - 2);
+    assert!(before_flush.held_bytes > 1_000 && !before_flush.has_failed);
     assert_eq!(machine.storage.journal_oldest(9), [ID, OTHER]);
     assert_eq!(machine.storage.journal_oldest(1), [ID]);
     assert!(!close_journal(&machine), "it holds something");
     machine.write(&log);
     assert_eq!(machine.storage.journal_oldest(9), [OTHER]);
-    assert!(stats().held_bytes < held.held_bytes);
+    assert!(stats().held_bytes < before_flush.held_bytes);
     machine.write(&other);
     assert_eq!(
         (stats().held_bytes, stats().free_blocks),
@@ -402,9 +413,9 @@ fn a_closed_journal_reopens_empty() {
         let machine = after_crash(&machine, seed);
         assert_eq!(runs(&machine), 0, "seed {seed}");
         let (log, _) = machine.open();
-        let using = log.clone();
+        let task_log = log.clone();
         machine
-            .run(async move { using.use_journal().await })
+            .run(async move { task_log.use_journal().await })
             .unwrap();
         journal(&machine, &log);
         journal(&machine, &log);
@@ -457,9 +468,9 @@ fn a_previously_journaled_log_joins_a_new_journal() {
     assert!(!log.join_journal());
     open_journal(&machine);
     assert!(!log.join_journal());
-    let using = log.clone();
+    let task_log = log.clone();
     machine
-        .run(async move { using.use_journal().await })
+        .run(async move { task_log.use_journal().await })
         .unwrap();
     assert!(log.join_journal());
     write_journal(&machine);
@@ -515,7 +526,7 @@ fn a_crash_at_each_point_of_a_recovery_changes_nothing() {
                 _ => crashed.disk.kill(&mut rng),
             };
             let settings = (*crashed.settings).clone();
-            crashed = Machine::on(disk, seed, settings, crashed.epoch + 1);
+            crashed = Machine::with_disk(disk, seed, settings, crashed.epoch + 1);
         }
         crashed.disk.cancel_crash();
         let machine = after_crash(&crashed, point);
@@ -541,7 +552,7 @@ fn other(machine: &Machine) -> Log<MemoryDisk> {
 
 /// Appends a batch to [`OTHER`] through the journal and flushes it to the log. Returns whether the
 /// journal accepted it.
-fn pass_through(machine: &Machine, log: &Log<MemoryDisk>) -> bool {
+fn append_via_journal(machine: &Machine, log: &Log<MemoryDisk>) -> bool {
     log.append_batch(now(), &[support::batch(0, None)]).unwrap();
     let joined = log.join_journal();
     write_journal(machine);
@@ -559,12 +570,14 @@ fn a_failed_log_does_not_pin_journal_chunks() {
     append(&log, 20);
     machine.disk.fail(Operation::Write, 0);
     machine.write(&log);
-    assert!(matches!(log.latched(), Some(Latch::Failed(_))));
+    assert!(matches!(log.latch_reason(), Some(Latch::Failed(_))));
     let other = other(&machine);
-    let passed = (0..200).filter(|_| pass_through(&machine, &other)).count();
+    let passed = (0..200)
+        .filter(|_| append_via_journal(&machine, &other))
+        .count();
     assert!(passed > 150, "{passed} of 200 went by the journal");
     let stats = machine.storage.journal_stats().unwrap();
-    assert!(stats.carried_bytes > 5 * 4096, "{stats:?}");
+    assert!(stats.relocated_bytes > 5 * 4096, "{stats:?}");
     // The journal's records of the failed log are still valid.
     let (machine, log) = recovered(&machine, 24);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
@@ -578,15 +591,17 @@ fn a_crash_while_relocating_runs_does_not_pin_chunks() {
     open_journal(&machine);
     let passing = other(&machine);
     machine.disk.record();
-    while machine.storage.journal_stats().unwrap().carried_bytes == 0 {
-        pass_through(&machine, &passing);
+    while machine.storage.journal_stats().unwrap().relocated_bytes == 0 {
+        append_via_journal(&machine, &passing);
     }
     for changes in 0..=machine.disk.recorded() {
         let disk = machine.disk.prefix(changes, 31);
-        let machine = Machine::on(disk, 31, small(), machine.epoch + 1);
+        let machine = Machine::with_disk(disk, 31, small(), machine.epoch + 1);
         open_journal(&machine);
         let other = other(&machine);
-        let passed = (0..60).filter(|_| pass_through(&machine, &other)).count();
+        let passed = (0..60)
+            .filter(|_| append_via_journal(&machine, &other))
+            .count();
         assert!(passed > 30, "{passed} of 60 after {changes} changes");
         let (log, _) = machine.open();
         assert_eq!(machine.records(&log, Offset(0)), expected(0..10));
@@ -601,16 +616,18 @@ fn runs_of_a_removed_log_are_kept_until_released() {
     let machine = after_crash(&machine, 26);
     open_journal(&machine);
     let other = other(&machine);
-    let passed = (0..100).filter(|_| pass_through(&machine, &other)).count();
+    let passed = (0..100)
+        .filter(|_| append_via_journal(&machine, &other))
+        .count();
     assert!(passed > 70, "{passed} of 100 went by the journal");
-    let held = || machine.storage.journal_stats().unwrap().held_bytes;
-    assert!(held() > 0);
+    let held_bytes = || machine.storage.journal_stats().unwrap().held_bytes;
+    assert!(held_bytes() > 0);
     assert_eq!(machine.storage.journal_oldest(9), [ID]);
     let storage = machine.storage.clone();
     machine
         .run(async move { storage.remove_log(ID).await })
         .unwrap();
-    assert_eq!(held(), 0);
+    assert_eq!(held_bytes(), 0);
     assert!(machine.storage.journal_oldest(9).is_empty());
 }
 
@@ -648,7 +665,10 @@ fn records_are_replicated_during_the_journal_write() {
         assert_eq!(log.durable_end(), Offset(if fails { 10 } else { 20 }));
         // After a failure the same records go to the log.
         machine.write(&log);
-        assert_eq!((log.ends().streamable, log.latched()), (Offset(20), None));
+        assert_eq!(
+            (log.ends().streamable, log.latch_reason()),
+            (Offset(20), None)
+        );
         assert_eq!(machine.records(&log, Offset(0)), expected(0..20));
     }
 }
@@ -670,31 +690,31 @@ fn records_that_are_missing_before_those_in_the_journal_can_be_skipped() {
     assert!(report.unwrap().is_damaged);
     let (log, _) = machine.open();
     assert_eq!(log.accepted_end(), Offset(20));
-    assert!(matches!(log.latched(), Some(Latch::Damaged { .. })));
-    let skipping = log.clone();
+    assert!(matches!(log.latch_reason(), Some(Latch::Damaged { .. })));
+    let task_log = log.clone();
     let lost = machine
-        .run(async move { skipping.skip_damage(&[]).await })
+        .run(async move { task_log.skip_damage(&[]).await })
         .unwrap();
     assert_eq!(
         (lost[0].from, lost[0].to, lost.len()),
         (Offset(20), Offset(30), 1)
     );
-    assert_eq!((log.latched(), log.accepted_end()), (None, Offset(40)));
-    let mut left = expected(0..40);
-    left.retain(|(offset, _)| !(20..30).contains(offset));
-    assert_eq!(machine.records(&log, Offset(0)), left);
+    assert_eq!((log.latch_reason(), log.accepted_end()), (None, Offset(40)));
+    let mut surviving = expected(0..40);
+    surviving.retain(|(offset, _)| !(20..30).contains(offset));
+    assert_eq!(machine.records(&log, Offset(0)), surviving);
     // The log works normally again, even without that journal.
     journal(&machine, &log);
     machine.fill(&log, 1);
-    left.extend(expected(40..60));
+    surviving.extend(expected(40..60));
     let mut machine = after_crash(&machine, 31);
     let (log, _) = machine.restart();
-    assert_eq!((log.latched(), log.lost()), (None, lost));
-    assert_eq!(machine.records(&log, Offset(0)), left);
+    assert_eq!((log.latch_reason(), log.lost()), (None, lost));
+    assert_eq!(machine.records(&log, Offset(0)), surviving);
 }
 
 #[test]
-fn journal_records_beyond_damage_are_set_aside_and_supplied_to_replicas() {
+fn journal_records_after_damage_are_backed_up_and_served_to_replicas() {
     // The byte at 300 is in the frames of the segment's first write, and of the journal's second.
     let dir = Path::new("/data/logs").join(ID.to_string());
     for is_in_journal in [false, true] {
@@ -715,14 +735,14 @@ fn journal_records_beyond_damage_are_set_aside_and_supplied_to_replicas() {
         assert_eq!(opened.unwrap().is_damaged, is_in_journal);
         let (log, _) = machine.open();
         assert_eq!(log.accepted_end(), Offset(lost));
-        let (kept, copy) = machine.run(async move {
+        let (backup, copy) = machine.run(async move {
             let (offsets, anchor) = (Offset(40)..Offset(50), None);
             let copy = log.read_copy(&CopyRequest { offsets, anchor }).await;
-            let kept = log.set_aside(Offset(0), true).await;
-            (kept.unwrap().unwrap(), copy.unwrap())
+            let backup = log.set_aside(Offset(0), true).await;
+            (backup.unwrap().unwrap(), copy.unwrap())
         });
-        assert_eq!((base_offsets(&copy), kept.to), (vec![40], Offset(50)));
-        let stored = base_offsets(&machine.disk.content(&dir.join(kept.name())).unwrap());
+        assert_eq!((base_offsets(&copy), backup.to), (vec![40], Offset(50)));
+        let stored = base_offsets(&machine.disk.content(&dir.join(backup.name())).unwrap());
         let intact = (0..50).step_by(10).filter(|it| *it != lost);
         assert_eq!(stored, Vec::from_iter(intact));
     }
@@ -754,18 +774,18 @@ fn a_drained_journal_leaves_a_hole_in_the_log_where_it_had_one() {
         assert_eq!(runs(&machine), 0);
         let (log, _) = machine.open();
         let from = in_log * 10 + 10;
-        assert!(matches!(log.latched(), Some(Latch::Damaged { .. })));
+        assert!(matches!(log.latch_reason(), Some(Latch::Damaged { .. })));
         assert_eq!(machine.records(&log, Offset(0)), expected(0..from));
-        let skipping = log.clone();
+        let task_log = log.clone();
         let lost = machine
-            .run(async move { skipping.skip_damage(&[]).await })
+            .run(async move { task_log.skip_damage(&[]).await })
             .unwrap();
         let lost: Vec<_> = lost.iter().map(|lost| (lost.from.0, lost.to.0)).collect();
         assert_eq!(lost, [(from, from + 10)]);
         assert_eq!(log.accepted_end(), Offset(from + 20));
-        let mut left = expected(0..from + 20);
-        left.retain(|(offset, _)| !(from..from + 10).contains(offset));
-        assert_eq!(machine.records(&log, Offset(0)), left);
+        let mut surviving = expected(0..from + 20);
+        surviving.retain(|(offset, _)| !(from..from + 10).contains(offset));
+        assert_eq!(machine.records(&log, Offset(0)), surviving);
     }
 }
 
@@ -783,20 +803,20 @@ fn killed_and_powered_off(seed: u64) -> (bool, bool) {
     assert!(machine.tasks.block_on(written).is_err(), "it is on its way");
     machine.tasks.kill_all();
     let disk = machine.disk.kill(&mut fastrand::Rng::with_seed(seed));
-    let machine = Machine::on(disk, seed, small(), 2);
+    let machine = Machine::with_disk(disk, seed, small(), 2);
     open_journal(&machine);
     let reported = machine.open().0.durable_end();
     let machine = after_crash(&machine, seed);
     open_journal(&machine);
-    let kept = machine.open().0.durable_end();
-    (reported == Offset(20), kept >= reported)
+    let durable_end = machine.open().0.durable_end();
+    (reported == Offset(20), durable_end >= reported)
 }
 
 #[test]
 fn data_of_a_killed_broker_is_durable_before_it_is_reported() {
     let ends: Vec<_> = (0..100).map(killed_and_powered_off).collect();
     assert!(ends.iter().filter(|(is_reported, _)| *is_reported).count() > 20);
-    assert!(ends.iter().all(|(_, kept)| *kept));
+    assert!(ends.iter().all(|(_, has_survived)| *has_survived));
     #[cfg(debug_assertions)]
     {
         use millrace_storage::planted::{Planted, plant};

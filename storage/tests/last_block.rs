@@ -80,7 +80,7 @@ impl Producer {
         assert!(
             self.machine.records(&self.log, Offset::ZERO) == expected(0..self.log.accepted_end().0)
         );
-        let after = Machine::on(
+        let after = Machine::with_disk(
             self.machine.disk.crash(&mut self.rng),
             1,
             support::small(),

@@ -29,8 +29,8 @@ fn written_records_are_read_back_and_survive_a_restart() {
 
 #[test]
 fn the_append_time_follows_a_clock_that_jumps_back_only_with_delayed_delivery() {
-    let ahead = Timestamp(now().0 + 1_000_000);
-    for (delivery_delay_max_ms, expected) in [(0, ahead), (1, now())] {
+    let future_time = Timestamp(now().0 + 1_000_000);
+    for (delivery_delay_max_ms, expected) in [(0, future_time), (1, now())] {
         let machine = Machine::new(
             1,
             TopicSettings {
@@ -39,7 +39,7 @@ fn the_append_time_follows_a_clock_that_jumps_back_only_with_delayed_delivery() 
             },
         );
         let (log, _) = machine.open();
-        log.append(ahead, &[frame(0, None)]).unwrap();
+        log.append(future_time, &[frame(0, None)]).unwrap();
         assert_eq!(append(&log, 10).append_timestamp, expected);
     }
 }
@@ -53,7 +53,7 @@ fn nothing_is_acknowledged_before_it_is_durable() {
         (appended.base_offset, appended.next_offset),
         (Offset(0), Offset(10))
     );
-    assert!(log.wants_writer());
+    assert!(log.needs_writer());
     assert_eq!(
         (log.accepted_end(), log.ack_end(), log.readable_end()),
         (Offset(10), Offset(0), Offset(0))
@@ -65,7 +65,7 @@ fn nothing_is_acknowledged_before_it_is_durable() {
         (log.ack_end(), log.readable_end()),
         (Offset(10), Offset(10))
     );
-    assert!(!log.wants_writer());
+    assert!(!log.needs_writer());
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_group_forms_while_a_write_is_in_flight() {
     let (log, _) = machine.open();
     for n in 0..500 {
         append(&log, n * 10);
-        if n % 50 == 0 && log.wants_writer() {
+        if n % 50 == 0 && log.needs_writer() {
             let log = log.clone();
             machine
                 .tasks
@@ -126,19 +126,22 @@ fn reads_begin_at_the_frame_and_end_below_the_bound() {
 fn rejected_appends_have_no_side_effects() {
     let machine = Machine::new(5, small());
     let (log, _) = machine.open();
-    let good = frame(0, None);
-    let mut bad = good.to_vec();
+    let valid = frame(0, None);
+    let mut bad = valid.to_vec();
     *bad.last_mut().unwrap() ^= 1;
     bad[90] ^= 1;
     for (bytes, code) in [
         (bad, ErrorCode::CorruptMessage),
-        (good[..50].to_vec(), ErrorCode::CorruptMessage),
-        (good[..good.len() - 16].to_vec(), ErrorCode::CorruptMessage),
+        (valid[..50].to_vec(), ErrorCode::CorruptMessage),
+        (
+            valid[..valid.len() - 16].to_vec(),
+            ErrorCode::CorruptMessage,
+        ),
         (vec![0; 4096], ErrorCode::CorruptMessage),
     ] {
         let error = log.append(now(), &[bytes.into()]).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
-        assert_eq!((log.accepted_end(), log.wants_writer()), (Offset(0), false));
+        assert_eq!((log.accepted_end(), log.needs_writer()), (Offset(0), false));
     }
     append(&log, 0);
     machine.write(&log);
@@ -157,8 +160,11 @@ fn a_repeated_batch_is_recognised_also_after_a_restart() {
         machine.write(&log);
     }
     let check = |log: &millrace_storage::Log<_>| {
-        let again = log.append(now(), &[frame(0, Some(stamp(0, 270)))]).unwrap();
-        assert_eq!((again.duplicate, again.base_offset), (true, Offset(270)));
+        let duplicate = log.append(now(), &[frame(0, Some(stamp(0, 270)))]).unwrap();
+        assert_eq!(
+            (duplicate.duplicate, duplicate.base_offset),
+            (true, Offset(270))
+        );
         let gap = log
             .append(now(), &[frame(0, Some(stamp(0, 310)))])
             .unwrap_err();
@@ -181,7 +187,7 @@ fn records_are_found_by_timestamp() {
     machine.fill(&log, 100);
     drop(log);
     let (log, _) = machine.restart();
-    for (timestamp, found) in [
+    for (timestamp, expected_offset) in [
         (0, Some(0)),
         (900_457, Some(457)),
         (900_999, Some(999)),
@@ -191,7 +197,7 @@ fn records_are_found_by_timestamp() {
         let result = machine.run(async move { log.find_timestamp(Timestamp(timestamp)).await });
         assert_eq!(
             result.unwrap().map(|(offset, _)| offset.0),
-            found,
+            expected_offset,
             "{timestamp}"
         );
     }
@@ -270,8 +276,8 @@ fn offsets_continue_after_retention_removes_all_segments() {
         (log.log_start(), log.accepted_end()),
         (Offset(510), Offset(510))
     );
-    let again = log.append(now(), &[frame(0, Some(stamp(0, 0)))]).unwrap();
-    assert!(again.duplicate, "producer state outlives the segments");
+    let duplicate = log.append(now(), &[frame(0, Some(stamp(0, 0)))]).unwrap();
+    assert!(duplicate.duplicate, "producer state outlives the segments");
     machine.fill(&log, 5);
     assert_eq!(machine.records(&log, Offset(510)), expected(510..560));
 }
@@ -319,7 +325,7 @@ fn segments_beyond_retention_are_due_at_once() {
 
 #[test]
 fn truncation_removes_whole_frames_and_segments() {
-    for (to, left) in [(995, 990), (500, 500), (15, 10), (0, 0), (1000, 1000)] {
+    for (to, expected_end) in [(995, 990), (500, 500), (15, 10), (0, 0), (1000, 1000)] {
         let mut machine = Machine::new(11, small());
         let (log, _) = machine.open();
         machine.fill(&log, 100);
@@ -327,12 +333,18 @@ fn truncation_removes_whole_frames_and_segments() {
         machine
             .run(async move { cutter.truncate(Offset(to)).await })
             .unwrap();
-        assert_eq!(log.accepted_end(), Offset(left), "to {to}");
+        assert_eq!(log.accepted_end(), Offset(expected_end), "to {to}");
         machine.fill(&log, 3);
-        assert_eq!(machine.records(&log, Offset(0)), expected(0..left + 30));
+        assert_eq!(
+            machine.records(&log, Offset(0)),
+            expected(0..expected_end + 30)
+        );
         drop(log);
         let (log, _) = machine.restart();
-        assert_eq!(machine.records(&log, Offset(0)), expected(0..left + 30));
+        assert_eq!(
+            machine.records(&log, Offset(0)),
+            expected(0..expected_end + 30)
+        );
     }
 }
 
@@ -371,7 +383,7 @@ fn cached_writes_are_acknowledged_at_once_and_flushed_when_due() {
 }
 
 #[test]
-fn cached_writes_are_flushed_when_there_are_enough_records() {
+fn cached_writes_are_flushed_at_flush_messages() {
     let settings = TopicSettings {
         write_caching: true,
         flush_messages: 20,
@@ -419,7 +431,7 @@ fn a_log_can_be_removed_during_any_operation() {
         machine
             .run(async move { storage.remove_log(ID).await })
             .unwrap();
-        assert!(log.latched().is_some());
+        assert!(log.latch_reason().is_some());
         // A handle to the old log cannot affect the new one.
         let (next, _) = machine.open();
         machine.fill(&next, 5);
@@ -462,7 +474,7 @@ fn an_idle_log_releases_memory_and_reads_from_files() {
 }
 
 #[test]
-fn an_idle_log_keeps_its_tail_while_there_is_memory_to_spare() {
+fn an_idle_log_keeps_its_tail_without_memory_pressure() {
     let machine = Machine::new(16, small());
     let (log, _) = machine.open();
     let memory = |bytes| ReaderMemory {
@@ -471,10 +483,10 @@ fn an_idle_log_keeps_its_tail_while_there_is_memory_to_spare() {
     };
     machine.storage.set_reader_memory(memory(1 << 20));
     machine.fill(&log, 20);
-    let kept = machine.storage.stats().tail_bytes;
+    let tail_bytes = machine.storage.stats().tail_bytes;
     let keeper = log.clone();
     machine.run(async move { keeper.maintain(Timestamp(now().0 + 60_000)).await });
-    assert!(kept > 0 && machine.storage.stats().tail_bytes == kept);
+    assert!(tail_bytes > 0 && machine.storage.stats().tail_bytes == tail_bytes);
     machine.storage.set_reader_memory(memory(0));
     while machine.storage.trim() {}
     assert_eq!(machine.storage.stats().tail_bytes, 0);
@@ -532,10 +544,10 @@ fn duplicates_are_detected_and_rejections_have_no_side_effects() {
         .append_batch(now(), std::slice::from_ref(&first))
         .unwrap();
     machine.write(&log);
-    let again = log
+    let duplicate = log
         .append_batch(now(), std::slice::from_ref(&first))
         .unwrap();
-    assert!(again.duplicate && again.base_offset == appended.base_offset);
+    assert!(duplicate.duplicate && duplicate.base_offset == appended.base_offset);
     let mut damaged = first.to_vec();
     damaged[70] ^= 1;
     let rejected = log.append_batch(now(), &[damaged.into()]).unwrap_err();
@@ -548,7 +560,7 @@ fn duplicates_are_detected_and_rejections_have_no_side_effects() {
         ErrorCode::CorruptMessage
     );
     assert_eq!(log.accepted_end(), Offset(10));
-    assert!(!log.wants_writer());
+    assert!(!log.needs_writer());
 }
 
 #[test]

@@ -93,12 +93,12 @@ impl Broker {
         &self.storages[1 - self.moves.get() % 2]
     }
 
-    fn continues(&self) -> bool {
+    fn should_continue(&self) -> bool {
         self.is_busy.get() && !self.disk.is_crashed()
     }
 
     async fn produce(self, mut random: fastrand::Rng) {
-        while self.continues() {
+        while self.should_continue() {
             append(&self.log, self.log.accepted_end().0);
             match random.u8(..4) > 0 && self.log.join_journal() {
                 true => {
@@ -115,7 +115,7 @@ impl Broker {
     }
 
     async fn consume(self, mut random: fastrand::Rng) {
-        while self.continues() {
+        while self.should_continue() {
             let at = Offset(random.u64(..self.log.readable_end().0));
             let run = &self.log.read(at, 1, Offset(u64::MAX)).await.unwrap()[0];
             assert_eq!(records_in(run.as_bytes()), expected(run.base.0..run.next.0));
@@ -134,11 +134,11 @@ fn filled(seed: u64, settings: TopicSettings) -> (Machine, Broker) {
 }
 
 /// Cuts the power, and returns whether exactly one copy with all durable records remains.
-fn survives(machine: &Machine, log: &Log<MemoryDisk>, seed: u64) -> bool {
+fn survives_power_loss(machine: &Machine, log: &Log<MemoryDisk>, seed: u64) -> bool {
     let (start, durable) = (log.log_start(), log.durable_end());
     let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(seed));
     machine.tasks.kill_all();
-    let machine = Machine::on(disk, seed, (*machine.settings).clone(), 2);
+    let machine = Machine::with_disk(disk, seed, (*machine.settings).clone(), 2);
     let Broker {
         log, disk, moves, ..
     } = Broker::start(&machine);
@@ -182,7 +182,7 @@ fn first_loss() -> Option<u64> {
             "a task hangs at step {step}"
         );
         completed += u32::from(has_ended);
-        if !survives(&machine, &broker.log, step) {
+        if !survives_power_loss(&machine, &broker.log, step) {
             return Some(step);
         }
         if completed == 20 {
@@ -202,15 +202,15 @@ fn a_crash_at_any_step_leaves_one_copy_with_all_durable_records() {
 fn removing_the_source_before_the_placement_is_recorded_is_caught() {
     use millrace_storage::planted::{Planted, plant};
     plant(Some(Planted::MoveRemovesSourceFirst));
-    let loses = |step| {
+    let loses_records = |step| {
         let (machine, broker) = filled(step, small());
         machine.disk.crash_after(step);
         let _ = machine.tasks.block_on(broker.clone().relocate());
-        !survives(&machine, &broker.log, step)
+        !survives_power_loss(&machine, &broker.log, step)
     };
-    let step = (0..500).find(|step| loses(*step)).unwrap();
+    let step = (0..500).find(|step| loses_records(*step)).unwrap();
     plant(None);
-    assert!(!loses(step));
+    assert!(!loses_records(step));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn an_error_in_the_target_leaves_the_log_writable() {
             }
             machine.fill(&broker.log, 5);
             assert_eq!(broker.log.durable_end(), Offset(450));
-            assert!(survives(&machine, &broker.log, after));
+            assert!(survives_power_loss(&machine, &broker.log, after));
         }
     }
 }
@@ -249,7 +249,7 @@ fn deletions_and_truncations_during_the_copy_reach_the_target() {
         });
         assert_eq!(machine.records(&log, Offset(250)), expected(250..end));
         machine.fill(&log, 40);
-        assert!(!log.is_latched() && survives(&machine, &log, end));
+        assert!(!log.is_latched() && survives_power_loss(&machine, &log, end));
     }
 }
 
@@ -272,11 +272,11 @@ fn a_continuous_writer_does_not_block_the_move() {
     machine.run(broker.relocate()).unwrap();
     machine.tasks.run_until_stalled();
     assert_eq!(log.durable_end(), log.accepted_end());
-    assert!(survives(&machine, &log, 1));
+    assert!(survives_power_loss(&machine, &log, 1));
 }
 
 #[test]
-fn a_log_that_returns_does_not_replay_what_was_truncated_elsewhere() {
+fn a_log_moved_back_does_not_replay_truncated_records() {
     let (machine, broker) = filled(1, small());
     machine.run(async move {
         append(&broker.log, 400);
@@ -289,7 +289,7 @@ fn a_log_that_returns_does_not_replay_what_was_truncated_elsewhere() {
     });
     let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(1));
     machine.tasks.kill_all();
-    let machine = Machine::on(disk, 1, small(), 2);
+    let machine = Machine::with_disk(disk, 1, small(), 2);
     let log = Broker::start(&machine).log;
     assert_eq!((log.accepted_end(), log.is_latched()), (Offset(400), false));
 }

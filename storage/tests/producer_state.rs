@@ -19,8 +19,8 @@ type MemoryLog = Log<MemoryDisk>;
 /// The first batch of a producer.
 fn produce(log: &MemoryLog, id: i64, at: Timestamp) -> Result<Appended, AppendError> {
     let (mut builder, mut frame) = (BatchBuilder::new(), BytesMut::new());
-    let none: [Header<'_>; 0] = [];
-    builder.append(None, Some(b"x"), none, now()).unwrap();
+    let no_headers: [Header<'_>; 0] = [];
+    builder.append(None, Some(b"x"), no_headers, now()).unwrap();
     let spec = BatchSpec {
         producer: Some(ProducerStamp {
             id: ProducerId(id),
@@ -42,7 +42,7 @@ fn fill(log: &MemoryLog) -> i64 {
 }
 
 /// Gives a machine new storage with this limit on producers.
-fn bound(machine: &mut Machine, producers: usize) {
+fn limit_producers(machine: &mut Machine, producers: usize) {
     let limits = StorageLimits {
         producer_bytes: producers * 288,
         ..limits()
@@ -82,7 +82,7 @@ fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery()
 
     // Neither a follower nor recovery is stopped by a smaller bound.
     let mut other = Machine::new(2, settings());
-    bound(&mut other, 10);
+    limit_producers(&mut other, 10);
     let (follower, _) = other.open();
     let frames = Bytes::from(machine.read_all(&leader, Offset(0)));
     let run = ReplicaRun::check(ID, vec![frames]).unwrap();
@@ -91,7 +91,7 @@ fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery()
     assert!(produce(&follower, 50_000, now()).is_err());
 
     drop(leader);
-    bound(&mut machine, 10);
+    limit_producers(&mut machine, 10);
     let (recovered, report) = machine.open();
     assert_eq!(report.rebuilt_footers, 0);
     assert_eq!(recovered.stats().producers, 50_000);
@@ -102,7 +102,7 @@ fn the_first_of_50_000_producers_is_remembered_by_leader_follower_and_recovery()
 fn a_mirrored_history_of_a_million_producers_stays_bounded_and_survives_a_restart() {
     const PRODUCERS: i64 = 1_000_000;
     const EXPIRATION_MS: i64 = 10_000;
-    const AT_ONCE: i64 = 20_000;
+    const CHUNK_SIZE: i64 = 20_000;
     let settings = || TopicSettings {
         segment_bytes: 64 << 20,
         retention_ms: None,
@@ -129,7 +129,7 @@ fn a_mirrored_history_of_a_million_producers_stays_bounded_and_survives_a_restar
         batch[..8].copy_from_slice(&id.to_be_bytes());
         let batch = millrace_model::RecordBatch::check(&batch).unwrap();
         leader.append_mirrored(now(), batch, time).unwrap();
-        if (id + 1) % AT_ONCE == 0 {
+        if (id + 1) % CHUNK_SIZE == 0 {
             machine.write(&leader);
             let frames = Bytes::from(machine.read_all(&leader, follower.accepted_end()));
             follower
@@ -163,7 +163,7 @@ fn a_planted_eviction_is_caught() {
 #[test]
 fn an_exempt_log_admits_producers_at_the_bound() {
     let mut machine = Machine::new(1, small());
-    bound(&mut machine, 50);
+    limit_producers(&mut machine, 50);
     let [flooded, exempt] = [0, 1].map(|partition| open_partition(&machine, partition));
     assert_eq!((fill(&flooded), fill(&exempt)), (50, 0));
     exempt.admit_all_producers();
@@ -173,7 +173,7 @@ fn an_exempt_log_admits_producers_at_the_bound() {
 #[test]
 fn logs_share_the_bound_and_one_log_cannot_take_all_of_it() {
     let mut machine = Machine::new(1, small());
-    bound(&mut machine, 800);
+    limit_producers(&mut machine, 800);
     let logs = [0, 1, 2].map(|partition| open_partition(&machine, partition));
     assert_eq!(logs.each_ref().map(fill), [700, 100, 0]);
     assert!(is_first_remembered(&logs[0]));
@@ -183,7 +183,7 @@ fn logs_share_the_bound_and_one_log_cannot_take_all_of_it() {
         result: TransactionResult::Abort,
         coordinator_epoch: CoordinatorEpoch(0),
     };
-    let [flooded, _kept, empty] = logs;
+    let [flooded, _other, empty] = logs;
     empty
         .append_marker(now(), &marker, TransactionFlow::Tv1)
         .unwrap();
@@ -192,15 +192,15 @@ fn logs_share_the_bound_and_one_log_cannot_take_all_of_it() {
 }
 
 #[test]
-fn expired_producers_make_room_and_are_not_recovered() {
+fn expired_producers_free_their_budget_and_are_not_recovered() {
     let mut machine = Machine::new(1, TopicSettings::default());
-    bound(&mut machine, 50);
+    limit_producers(&mut machine, 50);
     machine.storage.set_producer_expiration_ms(1_000);
     let (log, _) = machine.open();
     assert_eq!(fill(&log), 50);
     let later = Timestamp(now().0 + 1_001);
-    let maintained = log.clone();
-    machine.run(async move { maintained.maintain(later).await });
+    let task_log = log.clone();
+    machine.run(async move { task_log.maintain(later).await });
     produce(&log, 50, later).unwrap();
     machine.write(&log);
     drop(log);

@@ -47,7 +47,7 @@ fn a_cancelled_truncation_is_not_reapplied() {
         machine.tasks.run_until_stalled();
         machine.tasks.kill_all();
         let mut rng = fastrand::Rng::with_seed(point);
-        let machine = Machine::on(machine.disk.kill(&mut rng), point, small(), 2);
+        let machine = Machine::with_disk(machine.disk.kill(&mut rng), point, small(), 2);
         let (log, _) = machine.open();
         machine.fill(&log, 5);
         let end = log.durable_end().0;
@@ -56,11 +56,11 @@ fn a_cancelled_truncation_is_not_reapplied() {
         if point % 2 == 0 && disk.content(&path("log-start")).is_ok() {
             disk.flip(&path("log-start"), 24, 1).unwrap();
         }
-        let machine = Machine::on(disk, point, small(), 3);
+        let machine = Machine::with_disk(disk, point, small(), 3);
         let (log, report) = machine.open();
         assert_eq!(log.durable_end().0, end, "point {point}: {report:?}");
-        let (found, kept) = (machine.records(&log, Offset(0)), expected(0..end));
-        assert_eq!(found, kept, "point {point}");
+        let (actual, expected_records) = (machine.records(&log, Offset(0)), expected(0..end));
+        assert_eq!(actual, expected_records, "point {point}");
     }
 }
 
@@ -85,13 +85,13 @@ fn a_truncation_hides_no_earlier_damage() {
             assert_eq!(log.accepted_end(), Offset(60), "byte {byte}");
         } else {
             rejected += 1;
-            let damaged = matches!(log.latched(), Some(Latch::Damaged { .. }));
+            let damaged = matches!(log.latch_reason(), Some(Latch::Damaged { .. }));
             assert!(damaged, "byte {byte}: {truncated:?}");
             machine.disk.flip(&segment, byte, 3).unwrap();
         }
         drop(log);
         let (log, _) = machine.restart();
-        assert_eq!(log.latched(), None, "byte {byte}");
+        assert_eq!(log.latch_reason(), None, "byte {byte}");
         assert_eq!(machine.records(&log, Offset(0)), expected(0..60));
     }
     assert!(rejected > 10, "{rejected}");
@@ -139,7 +139,7 @@ fn a_write_confirms_previously_synced_data() {
 /// Cuts the power at each point of moving the log start across segments. After a truncation removes
 /// the rest, a duplicate batch must still be detected.
 #[test]
-fn producers_below_the_log_start_stay_known() {
+fn producers_below_the_log_start_are_retained() {
     for point in 0..70 {
         let machine = Machine::new(3, small());
         let (log, _) = machine.open();
@@ -158,15 +158,15 @@ fn producers_below_the_log_start_stay_known() {
         machine.tasks.kill_all();
         drop(log);
         let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
-        let machine = Machine::on(disk, point, small(), 2);
+        let machine = Machine::with_disk(disk, point, small(), 2);
         let (log, _) = machine.open();
         set_log_start(&machine, &log, start);
         truncate(&machine, &log, start).unwrap();
         let last = start - 10;
-        let again = frame(last, Some(stamp(0, last as i32)));
-        let again = log.append(now(), &[again]).unwrap();
-        assert!(again.duplicate, "point {point}: {again:?}");
-        assert_eq!(again.base_offset, Offset(last), "point {point}");
+        let duplicate = frame(last, Some(stamp(0, last as i32)));
+        let duplicate = log.append(now(), &[duplicate]).unwrap();
+        assert!(duplicate.duplicate, "point {point}: {duplicate:?}");
+        assert_eq!(duplicate.base_offset, Offset(last), "point {point}");
     }
 }
 
@@ -215,22 +215,22 @@ fn a_closed_log_distinguishes_a_damaged_last_write_from_a_torn_one() {
     close(&log);
     let closed = machine.disk.content(&file).unwrap();
     close(&log);
-    let again = machine.disk.content(&file).unwrap();
-    assert!(closed == again, "a second close writes nothing");
+    let content_after = machine.disk.content(&file).unwrap();
+    assert!(closed == content_after, "a second close writes nothing");
     drop(log);
 
-    let whole = Machine::on(machine.disk.clone(), 4, small(), 2);
-    let (log, report) = whole.open();
-    assert!(log.latched().is_none(), "{report:?}");
+    let restarted = Machine::with_disk(machine.disk.clone(), 4, small(), 2);
+    let (log, report) = restarted.open();
+    assert!(log.latch_reason().is_none(), "{report:?}");
     let end = log.durable_end().0;
-    assert_eq!(whole.records(&log, Offset(0)), expected(0..end));
+    assert_eq!(restarted.records(&log, Offset(0)), expected(0..end));
     drop(log);
 
     machine.disk.flip(&file, 200, 1).unwrap();
-    let damaged = Machine::on(machine.disk.clone(), 5, small(), 3);
+    let damaged = Machine::with_disk(machine.disk.clone(), 5, small(), 3);
     let (log, report) = damaged.open();
     assert!(
-        matches!(log.latched(), Some(Latch::Damaged { .. })),
+        matches!(log.latch_reason(), Some(Latch::Damaged { .. })),
         "{report:?}"
     );
 }
@@ -248,7 +248,7 @@ fn appends_continue_after_a_close() {
     }
     let end = log.durable_end().0;
     drop(log);
-    let machine = Machine::on(machine.disk, 4, small(), 2);
+    let machine = Machine::with_disk(machine.disk, 4, small(), 2);
     let (log, report) = machine.open();
     assert_eq!(log.durable_end().0, end, "{report:?}");
     assert_eq!(machine.records(&log, Offset(0)), expected(0..end));
@@ -266,13 +266,13 @@ fn expired_segments_are_removed_once_by_concurrent_checks() {
         let (log, _) = machine.open();
         machine.fill(&log, 100);
         let later = Timestamp(now().0 + 60_000);
-        let keepers = [log.clone(), log.clone(), log.clone()].map(|keeper| {
+        let maintenance_tasks = [log.clone(), log.clone(), log.clone()].map(|keeper| {
             machine
                 .tasks
                 .spawn(async move { keeper.maintain(later).await })
         });
         let mut removed = 0;
-        for keeper in keepers {
+        for keeper in maintenance_tasks {
             removed += machine.run(keeper).removed;
         }
         assert!(removed > 1, "{removed}");
@@ -316,16 +316,16 @@ fn a_backward_clock_step_does_not_block_a_full_log() {
     let (log, _) = machine.open();
     machine.fill(&log, 3);
     machine.disk.set_capacity(Some(machine.disk.allocated()));
-    while log.latched().is_none() {
+    while log.latch_reason().is_none() {
         append(&log, log.accepted_end().0);
         machine.write(&log);
     }
     machine.disk.set_capacity(None);
     let end = log.accepted_end().0;
-    let back = now().0 - 60_000;
-    let rejected = log.append(Timestamp(back), &[frame(end, None)]);
+    let earlier = now().0 - 60_000;
+    let rejected = log.append(Timestamp(earlier), &[frame(end, None)]);
     assert!(rejected.is_err(), "it is looked at again after a while");
-    log.append(Timestamp(back + 1_000), &[frame(end, None)])
+    log.append(Timestamp(earlier + 1_000), &[frame(end, None)])
         .unwrap();
     machine.write(&log);
     assert_eq!(machine.records(&log, Offset(0)), expected(0..end + 10));
@@ -338,8 +338,8 @@ fn a_backward_clock_step_does_not_delay_flushes() {
     let machine = Machine::new(4, with_caching());
     let (log, _) = machine.open();
     append(&log, 0);
-    let back = now().0 - 60_000;
-    log.append(Timestamp(back), &[frame(10, None)]).unwrap();
+    let earlier = now().0 - 60_000;
+    log.append(Timestamp(earlier), &[frame(10, None)]).unwrap();
     machine.write(&log);
     assert_eq!(log.durable_end(), Offset(0));
     let due = log.next_deadline().unwrap();
@@ -356,11 +356,15 @@ fn a_reader_does_not_treat_truncation_as_damage() {
         let mut machine = Machine::new(delay, small());
         machine.fill(&machine.open().0, 8);
         machine.tasks.kill_all();
-        let forgetful = StorageLimits {
+        let uncached_limits = StorageLimits {
             read_cache_bytes: 0,
             ..support::limits()
         };
-        machine.storage = Storage::new(machine.disk.clone(), PathBuf::from("/data"), forgetful);
+        machine.storage = Storage::new(
+            machine.disk.clone(),
+            PathBuf::from("/data"),
+            uncached_limits,
+        );
         let (log, _) = machine.open();
         let cut = log.clone();
         machine

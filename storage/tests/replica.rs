@@ -15,7 +15,12 @@ use support::{ID, Machine, append, expected, frame, now, small, stamp};
 type MemoryLog = Log<MemoryDisk>;
 
 /// Returns what a leader sends starting at `from`, in chunks of random length.
-fn sent(machine: &Machine, log: &MemoryLog, from: u64, random: &mut fastrand::Rng) -> ReplicaRun {
+fn leader_run(
+    machine: &Machine,
+    log: &MemoryLog,
+    from: u64,
+    random: &mut fastrand::Rng,
+) -> ReplicaRun {
     let bytes = Bytes::from(machine.read_all(log, Offset(from)));
     run_of(bytes, random).unwrap()
 }
@@ -32,7 +37,7 @@ fn run_of(mut bytes: Bytes, random: &mut fastrand::Rng) -> Result<ReplicaRun, Re
 fn epochs(log: &MemoryLog) -> Vec<(u32, u64)> {
     let epochs = log.leader_epochs();
     let starts = epochs.starts().iter();
-    starts.map(|one| (one.epoch.0, one.start.0)).collect()
+    starts.map(|entry| (entry.epoch.0, entry.start.0)).collect()
 }
 
 /// A leader of several epochs with an idempotent producer, in small segments.
@@ -64,31 +69,31 @@ fn assert_same(leader: (&Machine, &MemoryLog), follower: (&Machine, &MemoryLog))
 fn a_follower_has_the_leaders_bytes_epochs_and_producers() {
     let mut random = fastrand::Rng::with_seed(1);
     let machine = Machine::new(1, small());
-    let led = leader(&machine);
+    let leader_log = leader(&machine);
     let mut other = Machine::new(2, small());
     let (log, _) = other.open();
     for to in [110, 240, 360] {
-        let run = sent(&machine, &led, log.accepted_end().0, &mut random);
+        let run = leader_run(&machine, &leader_log, log.accepted_end().0, &mut random);
         assert!(run.end() >= Offset(to));
-        let whole: Vec<u8> = machine.read_all(&led, run.base());
+        let all_frames: Vec<u8> = machine.read_all(&leader_log, run.base());
         // Copy a part, and then the rest.
-        let part = whole_frames(&whole, to - run.base().0);
+        let part = leading_frames(&all_frames, to - run.base().0);
         let run = run_of(part, &mut random).unwrap();
         log.append_replica(now(), &run).unwrap();
         assert_eq!(log.accepted_end(), Offset(to));
         other.write(&log);
     }
-    assert_same((&machine, &led), (&other, &log));
+    assert_same((&machine, &leader_log), (&other, &log));
     let repeated = frame(0, Some(stamp(0, 350)));
     assert!(log.append(now(), &[repeated]).unwrap().duplicate);
     drop(log);
     let (log, report) = other.restart();
     assert_eq!(report.damaged_at, None, "{report:?}");
-    assert_same((&machine, &led), (&other, &log));
+    assert_same((&machine, &leader_log), (&other, &log));
 }
 
 /// Returns the leading frames that contain this many records.
-fn whole_frames(bytes: &[u8], mut records: u64) -> Bytes {
+fn leading_frames(bytes: &[u8], mut records: u64) -> Bytes {
     let mut at = 0;
     while records > 0 {
         let header = FrameHeader::parse(&bytes[at..], ID.checksum_seed()).unwrap();
@@ -102,17 +107,17 @@ fn whole_frames(bytes: &[u8], mut records: u64) -> Bytes {
 fn noncontiguous_frames_are_rejected_without_side_effects() {
     let mut random = fastrand::Rng::with_seed(2);
     let machine = Machine::new(1, small());
-    let led = leader(&machine);
+    let leader_log = leader(&machine);
     let other = Machine::new(2, small());
     let (log, _) = other.open();
-    let late = sent(&machine, &led, 10, &mut random);
-    let rejected = log.append_replica(now(), &late).unwrap_err();
+    let later_run = leader_run(&machine, &leader_log, 10, &mut random);
+    let rejected = log.append_replica(now(), &later_run).unwrap_err();
     assert!(matches!(rejected, ReplicaError::Gap { .. }), "{rejected}");
     assert_eq!(log.ends().accepted, Offset(0));
 
     // The second frame is corrupt, and the first is kept.
-    let mut bytes = machine.read_all(&led, Offset(0));
-    let first = whole_frames(&bytes, 10).len();
+    let mut bytes = machine.read_all(&leader_log, Offset(0));
+    let first = leading_frames(&bytes, 10).len();
     bytes[first + 200] ^= 1;
     let run = run_of(bytes.into(), &mut random).unwrap();
     let rejected = log.append_replica(now(), &run).unwrap_err();
@@ -124,7 +129,7 @@ fn noncontiguous_frames_are_rejected_without_side_effects() {
     log.begin_epoch(LeaderEpoch(5)).unwrap();
     append(&log, 10);
     other.write(&log);
-    let run = sent(&machine, &led, 20, &mut random);
+    let run = leader_run(&machine, &leader_log, 20, &mut random);
     let rejected = log.append_replica(now(), &run).unwrap_err();
     assert!(matches!(rejected, ReplicaError::Epoch { .. }), "{rejected}");
     assert_eq!(log.ends().accepted, Offset(20));
@@ -134,22 +139,22 @@ fn noncontiguous_frames_are_rejected_without_side_effects() {
 fn hostile_runs_are_rejected() {
     let mut random = fastrand::Rng::with_seed(3);
     let machine = Machine::new(1, small());
-    let led = leader(&machine);
-    let bytes = machine.read_all(&led, Offset(0));
-    let elsewhere = LogId {
+    let leader_log = leader(&machine);
+    let bytes = machine.read_all(&leader_log, Offset(0));
+    let other_partition = LogId {
         partition: PartitionId(9),
         ..ID
     };
-    let all = Bytes::from(bytes.clone());
-    assert!(ReplicaRun::check(elsewhere, vec![all.clone()]).is_err());
+    let all_frames = Bytes::from(bytes.clone());
+    assert!(ReplicaRun::check(other_partition, vec![all_frames.clone()]).is_err());
     assert!(ReplicaRun::check(ID, Vec::new()).is_err());
     for len in [1, 63, 64, 100, bytes.len() - 1] {
         let cut = Bytes::copy_from_slice(&bytes[..len]);
         assert!(run_of(cut, &mut random).is_err(), "{len} bytes");
     }
     // Two frames that are not contiguous.
-    let one = whole_frames(&bytes, 10);
-    assert!(ReplicaRun::check(ID, vec![one.clone(), one]).is_err());
+    let first_frame = leading_frames(&bytes, 10);
+    assert!(ReplicaRun::check(ID, vec![first_frame.clone(), first_frame]).is_err());
     for _ in 0..2_000 {
         let mut corrupted = bytes.clone();
         let at = random.usize(..corrupted.len());
@@ -173,8 +178,8 @@ fn epochs_start_at_the_log_end_and_never_regress() {
         log.end_offset_for_epoch(LeaderEpoch(4)),
         (LeaderEpoch(3), Offset(240))
     );
-    let back = log.begin_epoch(LeaderEpoch(6)).unwrap_err();
-    assert!(matches!(back, ChangeError::Epoch { .. }), "{back}");
+    let error = log.begin_epoch(LeaderEpoch(6)).unwrap_err();
+    assert!(matches!(error, ChangeError::Epoch { .. }), "{error}");
     drop(log);
     let (log, _) = machine.restart();
     assert_eq!(epochs(&log), [(2, 0), (3, 120), (7, 240)]);
@@ -186,17 +191,17 @@ fn epochs_start_at_the_log_end_and_never_regress() {
 fn truncation_rebuilds_epochs_and_producer_state() {
     let mut random = fastrand::Rng::with_seed(4);
     let machine = Machine::new(1, small());
-    let led = leader(&machine);
+    let leader_log = leader(&machine);
     let mut other = Machine::new(2, small());
     let (log, _) = other.open();
-    let bytes = machine.read_all(&led, Offset(0));
-    let run = run_of(whole_frames(&bytes, 150), &mut random).unwrap();
+    let bytes = machine.read_all(&leader_log, Offset(0));
+    let run = run_of(leading_frames(&bytes, 150), &mut random).unwrap();
     log.append_replica(now(), &run).unwrap();
     other.write(&log);
     log.begin_epoch(LeaderEpoch(6)).unwrap();
     for sequence in [150, 160, 170] {
-        let own = frame(sequence, Some(stamp(0, sequence as i32)));
-        log.append(now(), &[own]).unwrap();
+        let local_frame = frame(sequence, Some(stamp(0, sequence as i32)));
+        log.append(now(), &[local_frame]).unwrap();
     }
     // These writes are in flight when the truncation starts.
     other.tasks.spawn({
@@ -211,22 +216,22 @@ fn truncation_rebuilds_epochs_and_producer_state() {
     assert_eq!(epochs(&log), [(2, 0), (3, 120)]);
     let producers = log.producers();
     assert_eq!(producers[0].last.map(|last| last.0), Some(149));
-    let run = sent(&machine, &led, 150, &mut random);
+    let run = leader_run(&machine, &leader_log, 150, &mut random);
     log.append_replica(now(), &run).unwrap();
     other.write(&log);
-    assert_same((&machine, &led), (&other, &log));
+    assert_same((&machine, &leader_log), (&other, &log));
     drop(log);
     let (log, report) = other.restart();
     assert_eq!(report.damaged_at, None, "{report:?}");
-    assert_same((&machine, &led), (&other, &log));
+    assert_same((&machine, &leader_log), (&other, &log));
 }
 
 #[test]
 fn power_loss_during_a_follower_append() {
     let mut random = fastrand::Rng::with_seed(5);
     let machine = Machine::new(1, small());
-    let led = leader(&machine);
-    let bytes = machine.read_all(&led, Offset(0));
+    let leader_log = leader(&machine);
+    let bytes = machine.read_all(&leader_log, Offset(0));
     let live = |other: &Machine, acked: &std::rc::Rc<std::cell::Cell<u64>>| {
         let (storage, settings) = (other.storage.clone(), other.settings.clone());
         let acked = std::rc::Rc::clone(acked);
@@ -237,8 +242,8 @@ fn power_loss_during_a_follower_append() {
             let mut at = 0;
             while at < bytes.len() {
                 let records = [10, 20, 50][random.usize(..3)];
-                let left = (360 - log.accepted_end().0).min(records);
-                let part = whole_frames(&bytes[at..], left);
+                let remaining = (360 - log.accepted_end().0).min(records);
+                let part = leading_frames(&bytes[at..], remaining);
                 at += part.len();
                 let run = run_of(part, &mut random).unwrap();
                 log.append_replica(now(), &run).unwrap();
@@ -248,19 +253,19 @@ fn power_loss_during_a_follower_append() {
         });
         other.tasks.run_until_stalled();
     };
-    let whole = Machine::new(2, small());
-    live(&whole, &std::rc::Rc::default());
-    let points = whole.disk.io_points();
+    let baseline = Machine::new(2, small());
+    live(&baseline, &std::rc::Rc::default());
+    let points = baseline.disk.io_points();
     assert!(points > 20, "{points}");
     for point in 0..points {
         let disk = MemoryDisk::new(2);
-        let other = Machine::on(disk.clone(), 2, small(), 1);
+        let other = Machine::with_disk(disk.clone(), 2, small(), 1);
         let acked = std::rc::Rc::default();
         disk.crash_after(point);
         live(&other, &acked);
         other.tasks.kill_all();
         let disk = disk.crash(&mut fastrand::Rng::with_seed(point));
-        let other = Machine::on(disk, point, small(), 2);
+        let other = Machine::with_disk(disk, point, small(), 2);
         let (log, report) = other.open();
         assert_eq!(report.damaged_at, None, "point {point}: {report:?}");
         let end = log.durable_end().0;
@@ -268,11 +273,11 @@ fn power_loss_during_a_follower_append() {
         let stored = other.read_all(&log, Offset(0));
         assert!(bytes.starts_with(&stored), "point {point}: other bytes");
         if end < 360 {
-            let run = sent(&machine, &led, end, &mut random);
+            let run = leader_run(&machine, &leader_log, end, &mut random);
             log.append_replica(now(), &run).unwrap();
             other.write(&log);
         }
-        assert_same((&machine, &led), (&other, &log));
+        assert_same((&machine, &leader_log), (&other, &log));
     }
 }
 
@@ -286,9 +291,9 @@ fn a_log_restarts_above_its_end_and_below_its_start() {
     for to in [0, 7, 300, 361, 10_000] {
         let mut machine = Machine::new(1, small());
         let log = leader(&machine);
-        let starter = log.clone();
+        let task_log = log.clone();
         machine
-            .run(async move { starter.set_log_start(Offset(250)).await })
+            .run(async move { task_log.set_log_start(Offset(250)).await })
             .unwrap();
         append(&log, 360);
         reset(&machine, &log, to).unwrap();
@@ -347,7 +352,7 @@ fn power_loss_at_any_point_of_a_reset() {
         machine.tasks.run_until_stalled();
         machine.tasks.kill_all();
         let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
-        let mut machine = Machine::on(disk, point, small(), 2);
+        let mut machine = Machine::with_disk(disk, point, small(), 2);
         let (log, report) = machine.open();
         assert_eq!(report.damaged_at, None, "point {point}: {report:?}");
         let ends = log.ends();
@@ -377,13 +382,13 @@ fn a_log_can_restart_on_a_full_disk() {
     machine.fill(&log, 40);
     let capacity = 60 << 10;
     machine.disk.set_capacity(Some(capacity));
-    while log.latched().is_none() {
+    while log.latch_reason().is_none() {
         append(&log, log.accepted_end().0);
         machine.write(&log);
     }
     machine.disk.set_capacity(Some(capacity + (16 << 10)));
     reset(&machine, &log, 1000).unwrap();
-    assert_eq!(log.latched(), None);
+    assert_eq!(log.latch_reason(), None);
     machine.fill(&log, 3);
     assert_eq!(machine.records(&log, Offset(1000)), expected(1000..1030));
 }
@@ -397,7 +402,7 @@ fn retention_keeps_uncommitted_records() {
     let machine = Machine::new(5, settings);
     let (log, _) = machine.open();
     machine.fill(&log, 60);
-    log.keep_from(Offset(0));
+    log.retain_from(Offset(0));
     let maintain = |log: &MemoryLog| {
         let log = log.clone();
         machine
@@ -405,12 +410,12 @@ fn retention_keeps_uncommitted_records() {
             .removed
     };
     assert_eq!(maintain(&log), 0);
-    log.keep_from(Offset(600));
+    log.retain_from(Offset(600));
     assert!(maintain(&log) > 0);
 }
 
 /// Starts the pending write on a disk that stalls at the first operation.
-fn begin_to_write(machine: &Machine, log: &MemoryLog) {
+fn start_stalled_write(machine: &Machine, log: &MemoryLog) {
     machine.disk.crash_after(0);
     let log = log.clone();
     machine
@@ -425,20 +430,20 @@ fn in_flight_writes_to_allocated_blocks_can_be_replicated() {
     let (log, _) = machine.open();
     log.stream_writes(true);
     machine.fill(&log, 4);
-    assert!(log.wants_space());
-    let preparing = log.clone();
-    machine.run(async move { preparing.prepare_space().await });
+    assert!(log.needs_preallocation());
+    let task_log = log.clone();
+    machine.run(async move { task_log.prepare_space().await });
     append(&log, 40);
     append(&log, 50);
-    begin_to_write(&machine, &log);
+    start_stalled_write(&machine, &log);
     let ends = log.ends();
     let ends = [ends.acknowledged, ends.streamable, ends.accepted];
     assert_eq!(ends, [Offset(40), Offset(60), Offset(60)]);
     assert_eq!(log.readable_end(), Offset(40), "nobody else sees it");
     // It is in memory, and needs no disk.
     let sent = machine.run(async move {
-        let all = Offset(u64::MAX);
-        log.read_for_replica(Offset(40), 1 << 20, all).await
+        let unbounded = Offset(u64::MAX);
+        log.read_for_replica(Offset(40), 1 << 20, unbounded).await
     });
     let sent = sent.unwrap();
     let bytes: Vec<u8> = sent
@@ -456,7 +461,7 @@ fn frames_without_reserved_space_are_not_replicated() {
     // A second write lies beyond the file's existing blocks.
     machine.fill(&log, 1);
     append_blocks(&log, 10);
-    begin_to_write(&machine, &log);
+    start_stalled_write(&machine, &log);
     let ends = log.ends();
     let ends = [ends.acknowledged, ends.streamable, ends.accepted];
     assert_eq!(ends, [Offset(10), Offset(10), Offset(110)]);
@@ -464,13 +469,13 @@ fn frames_without_reserved_space_are_not_replicated() {
 
 /// Returns whether a log on a nearly full disk ever rolls back records that replicas may have
 /// received.
-fn takes_back_what_was_sent(seed: u64) -> bool {
+fn rolls_back_replicated_records(seed: u64) -> bool {
     let machine = Machine::new(seed, TopicSettings::default());
     let (log, _) = machine.open();
     log.stream_writes(true);
     machine.fill(&log, 1);
-    machine.disk.set_crowded(true);
-    while log.latched().is_none() {
+    machine.disk.set_nearly_full(true);
+    while log.latch_reason().is_none() {
         append_blocks(&log, log.accepted_end().0);
         let (writes, watched) = (log.clone(), log.clone());
         machine
@@ -494,12 +499,12 @@ fn takes_back_what_was_sent(seed: u64) -> bool {
 
 #[test]
 fn a_full_disk_does_not_roll_back_replicated_records() {
-    assert!(!(0..20).any(takes_back_what_was_sent));
+    assert!(!(0..20).any(rolls_back_replicated_records));
     #[cfg(debug_assertions)]
     {
         use millrace_storage::planted::{Planted, plant};
         plant(Some(Planted::TakenBackFromReplicas));
-        let is_noticed = (0..20).any(takes_back_what_was_sent);
+        let is_noticed = (0..20).any(rolls_back_replicated_records);
         plant(None);
         assert!(is_noticed, "a log that does so is noticed");
     }
@@ -510,30 +515,30 @@ fn failed_preallocation_does_not_extend_the_file() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
     machine.fill(&log, 4);
-    assert!(log.wants_space());
-    let taken = machine.disk.allocated();
-    machine.disk.set_capacity(Some(taken));
+    assert!(log.needs_preallocation());
+    let allocated = machine.disk.allocated();
+    machine.disk.set_capacity(Some(allocated));
     machine.run(async move { log.prepare_space().await });
     let message = "opened again, the log would send replicas what it may not have";
-    assert_eq!(machine.disk.allocated(), taken, "{message}");
+    assert_eq!(machine.disk.allocated(), allocated, "{message}");
 }
 
 #[test]
 fn bulk_writes_are_durable_when_the_queue_is_empty() {
     let mut machine = Machine::new(1, small());
     let (log, _) = machine.open();
-    log.write_in_bulk(true);
+    log.set_bulk_writes(true);
     for base in (0..600).step_by(10) {
         append(&log, base);
     }
     assert_eq!(log.ends().acknowledged, Offset(0));
     machine.write(&log);
     assert_eq!(log.ends().acknowledged, Offset(600));
-    log.write_in_bulk(false);
+    log.set_bulk_writes(false);
     machine.fill(&log, 3);
     drop(log);
     let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(1));
-    machine = Machine::on(disk, 1, small(), 2);
+    machine = Machine::with_disk(disk, 1, small(), 2);
     let (log, report) = machine.open();
     assert_eq!(report.damaged_at, None, "{report:?}");
     assert_eq!(machine.records(&log, Offset(0)), expected(0..630));
@@ -543,14 +548,14 @@ fn bulk_writes_are_durable_when_the_queue_is_empty() {
 fn a_full_disk_leaves_no_unsynced_bulk_writes() {
     let machine = Machine::new(1, TopicSettings::default());
     let (log, _) = machine.open();
-    log.write_in_bulk(true);
+    log.set_bulk_writes(true);
     append(&log, 0);
     let one_block = machine.disk.allocated() + 4096;
     machine.disk.set_capacity(Some(one_block));
     let (writes, appends) = (log.clone(), log.clone());
     // More data is pending when the first write completes, so no sync follows it.
     machine.tasks.spawn(async move {
-        while appends.wants_writer() {
+        while appends.needs_writer() {
             yield_now().await;
         }
         append_blocks(&appends, 10);
@@ -559,7 +564,7 @@ fn a_full_disk_leaves_no_unsynced_bulk_writes() {
         .tasks
         .spawn(async move { writes.write_pending().await });
     machine.tasks.run_until_stalled();
-    assert_eq!(log.latched(), Some(Latch::Full));
+    assert_eq!(log.latch_reason(), Some(Latch::Full));
     let ends = log.ends();
     assert_eq!([ends.acknowledged, ends.accepted], [Offset(10); 2]);
 }

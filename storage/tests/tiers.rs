@@ -70,7 +70,7 @@ fn start_file(machine: &Machine) -> PathBuf {
 /// Checks that a log from [`filled`] has its start, its epochs, its producer and its local records.
 fn check(machine: &Machine, log: &TestLog) {
     let local = log.local_start();
-    assert_eq!((log.log_start(), log.latched()), (Offset(0), None));
+    assert_eq!((log.log_start(), log.latch_reason()), (Offset(0), None));
     assert!(local <= log.tier().end);
     assert_eq!(machine.records(log, local), expected(local.0..900));
     let epochs = log.leader_epochs();
@@ -120,15 +120,15 @@ fn power_can_fail_at_any_point_of_an_eviction() {
                 .set_capacity(is_full.then(|| machine.disk.allocated()));
             machine.disk.crash_after(attempt / 3);
             log.set_tier(head(end));
-            let evicting = log.clone();
+            let task_log = log.clone();
             machine.tasks.spawn(async move {
-                evicting.maintain(now()).await;
+                task_log.maintain(now()).await;
             });
             machine.tasks.run_until_stalled();
             let (is_done, published) = (!machine.disk.is_crashed(), log.local_start());
             machine.tasks.kill_all();
             let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(attempt));
-            let machine = Machine::on(disk, 1, eager(), 4);
+            let machine = Machine::with_disk(disk, 1, eager(), 4);
             let (log, _) = machine.open();
             assert!(log.local_start() >= published);
             check(&machine, &log);
@@ -145,8 +145,8 @@ fn a_disk_that_is_short_of_space_evicts_only_uploaded_records() {
     let (machine, log) = filled(small().with_tiering());
     commit(&machine, &log, head(500));
     assert_eq!(log.local_start(), Offset(0));
-    let evicting = log.clone();
-    machine.run(async move { evicting.evict_uploaded(now()).await });
+    let task_log = log.clone();
+    machine.run(async move { task_log.evict_uploaded(now()).await });
     assert!(log.local_start() > Offset(250));
     check(&machine, &log);
 }
@@ -294,7 +294,7 @@ fn a_hold_is_stored_only_after_its_layout_upgrade_and_never_prevents_deletion() 
         commit(&machine, &log, head(300));
         log.hold_evictions(true);
         machine.run(async move {
-            assert_eq!(log.store_hold().await.is_ok(), can_upgrade);
+            assert_eq!(log.persist_eviction_hold().await.is_ok(), can_upgrade);
             log.set_log_start(Offset(600)).await.unwrap();
             assert!(log.holds_evictions());
         });

@@ -24,12 +24,12 @@ fn options(dir: PathBuf, cycles: u64) -> Options {
 }
 
 /// Returns the totals. On failure, keeps the directory and prints its path.
-fn passed(dir: tempfile::TempDir, outcome: Result<Totals, Failed>) -> Totals {
+fn expect_success(dir: tempfile::TempDir, outcome: Result<Totals, Failed>) -> Totals {
     outcome.unwrap_or_else(|failed| {
-        let kept = dir.keep();
+        let path = dir.keep();
         panic!(
             "{failed}\nthe data and the broker's log are kept in {}",
-            kept.display()
+            path.display()
         )
     })
 }
@@ -38,7 +38,7 @@ fn passed(dir: tempfile::TempDir, outcome: Result<Totals, Failed>) -> Totals {
 async fn acknowledged_records_are_not_lost_duplicated_or_reordered() {
     let dir = tempfile::tempdir().unwrap();
     let test = CrashTest::new(options(dir.path().into(), PRODUCE_CYCLES));
-    let totals = passed(dir, test.run(|_| {}).await);
+    let totals = expect_success(dir, test.run(|_| {}).await);
     assert_eq!(totals.cycles, PRODUCE_CYCLES);
     assert!(
         totals.kills > PRODUCE_CYCLES && totals.kills_during_start > 0,
@@ -60,7 +60,7 @@ async fn acknowledged_records_survive_crashes_with_shared_journals() {
     });
     let outcome = test.run(|_| {}).await;
     let output = fs::read_to_string(log).unwrap();
-    let totals = passed(dir, outcome);
+    let totals = expect_success(dir, outcome);
     assert!(totals.acknowledged > 0, "{totals}");
     assert!(output.contains("the journal holds records"), "{output}");
 }
@@ -69,7 +69,7 @@ async fn acknowledged_records_survive_crashes_with_shared_journals() {
 async fn topic_changes_are_atomic_across_crashes() {
     let dir = tempfile::tempdir().unwrap();
     let test = ChurnTest::new(options(dir.path().into(), CREATE_DELETE_CYCLES));
-    let totals = passed(dir, test.run(|_| {}).await);
+    let totals = expect_success(dir, test.run(|_| {}).await);
     assert_eq!(
         (totals.cycles, totals.checks),
         (CREATE_DELETE_CYCLES, CREATE_DELETE_CYCLES)
@@ -79,7 +79,7 @@ async fn topic_changes_are_atomic_across_crashes() {
 
 /// Returns a broker that loses data: before each start, a single-segment log is cut to its first 8
 /// KiB, as if the rest had never been durable.
-fn forgetful_broker(dir: &Path) -> PathBuf {
+fn lossy_broker(dir: &Path) -> PathBuf {
     let script = r#"#!/bin/sh
 for log in "$3"/logs/*/; do
     segments=$(ls "$log" | grep -c '\.log$')
@@ -98,7 +98,7 @@ exec BROKER "$@"
 async fn data_loss_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path().into(), PRODUCE_CYCLES);
-    options.bin = forgetful_broker(dir.path());
+    options.bin = lossy_broker(dir.path());
     let failed = CrashTest::new(options).run(|_| {}).await.unwrap_err();
     let found_out = [
         "is lost",

@@ -49,7 +49,7 @@ fn missing<'a>(folder: &Path, text: &'a str) -> Vec<&'a str> {
     let quoted = text
         .lines()
         .flat_map(|line| line.split('`').skip(1).step_by(2));
-    let named = quoted
+    let mentioned = quoted
         .filter_map(|it| it.split(' ').next())
         .filter(|path| FOLDERS.iter().any(|it| path.starts_with(it)))
         .filter(is_plain)
@@ -61,7 +61,7 @@ fn missing<'a>(folder: &Path, text: &'a str) -> Vec<&'a str> {
         .filter_map(|it| it.split([')', '#']).next())
         .filter(is_plain)
         .filter(|path| !folder.join(path).exists());
-    named.chain(linked).collect()
+    mentioned.chain(linked).collect()
 }
 
 #[test]
@@ -69,14 +69,14 @@ fn every_path_of_the_manual_exists() {
     let docs = fs::read_dir(root().join("docs")).unwrap();
     let docs = docs.map(|entry| entry.unwrap().path());
     let pages = docs.chain(PAGES.map(|page| root().join(page)));
-    let mut wrong = Vec::new();
+    let mut broken = Vec::new();
     for page in pages.filter(|page| page.extension().is_some_and(|it| it == "md")) {
         let text = fs::read_to_string(&page).unwrap();
         for path in missing(page.parent().unwrap(), &text) {
-            wrong.push(format!("{}: {path}", page.display()));
+            broken.push(format!("{}: {path}", page.display()));
         }
     }
-    assert!(wrong.is_empty(), "not in the tree: {wrong:#?}");
+    assert!(broken.is_empty(), "not in the tree: {broken:#?}");
 }
 
 #[test]

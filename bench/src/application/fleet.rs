@@ -32,7 +32,7 @@ impl Fleet {
         Ok(Self {
             local: None,
             workers,
-            brokers: Address::of(load),
+            brokers: Address::for_load(load),
         })
     }
 

@@ -35,7 +35,7 @@ pub(super) struct Ledger {
     state: watch::Sender<State>,
     clock: OnceLock<Clock>,
     end_nanos: AtomicU64,
-    holds_producers: AtomicBool,
+    pauses_producers: AtomicBool,
     /// One for each core, so that clients rarely wait and histograms do not grow with their number.
     accounts: Vec<Mutex<Account>>,
     /// The highest position reached, by group and partition.
@@ -70,7 +70,7 @@ impl Ledger {
                 .to
                 .map_or(u64::MAX, |end| end.as_nanos() as u64)
                 .into(),
-            holds_producers: false.into(),
+            pauses_producers: false.into(),
             accounts: (0..cores).map(|_| Mutex::default()).collect(),
             positions: plan
                 .group_names()
@@ -90,7 +90,7 @@ impl Ledger {
         if let Some(end) = control.end {
             self.end_nanos.store(end.as_nanos() as u64, Relaxed);
         }
-        self.holds_producers.store(control.hold_producers, Relaxed);
+        self.pauses_producers.store(control.hold_producers, Relaxed);
         let next = match (self.state(), control.pause_consumers) {
             (State::Running, true) => State::Paused,
             (State::Paused, false) => State::Running,
@@ -111,7 +111,7 @@ impl Ledger {
         self.state() == State::Finished
     }
 
-    pub(super) async fn until(&self, condition: fn(State) -> bool) {
+    pub(super) async fn wait_until(&self, condition: fn(State) -> bool) {
         // Cannot fail, because `self` owns the sender.
         let _ = self
             .state
@@ -122,7 +122,7 @@ impl Ledger {
 
     /// Waits until the clock runs, or the run is abandoned.
     pub(super) async fn started(&self) {
-        self.until(|state| state != State::Preparing).await;
+        self.wait_until(|state| state != State::Preparing).await;
         if let Some(clock) = self.clock.get() {
             tokio::time::sleep_until(clock.at(Duration::ZERO).into()).await;
         }
@@ -132,7 +132,7 @@ impl Ledger {
     pub(super) async fn unless_finished<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            () = self.until(|state| state == State::Finished) => None,
+            () = self.wait_until(|state| state == State::Finished) => None,
             result = work => Some(result),
         }
     }
@@ -151,8 +151,8 @@ impl Ledger {
         Duration::from_nanos(self.end_nanos.load(Relaxed))
     }
 
-    pub(super) fn holds_producers(&self) -> bool {
-        self.holds_producers.load(Relaxed)
+    pub(super) fn pauses_producers(&self) -> bool {
+        self.pauses_producers.load(Relaxed)
     }
 
     pub(super) fn account(&self, client: usize) -> MutexGuard<'_, Account> {
@@ -169,7 +169,7 @@ impl Ledger {
     pub(super) fn unsent(&self, producer: usize, due: Duration, records: u64, now: Duration) {
         let results = &mut self.account(producer).tally;
         results.lost.unsent += records;
-        results.acked.overdue(
+        results.acked.record_overdue(
             due - self.plan.window.from,
             now.saturating_sub(due),
             records,
@@ -292,9 +292,11 @@ impl Drop for Pending {
             if let Some(time) = run.due.checked_sub(self.ledger.plan.window.from) {
                 let results = &mut self.ledger.account(self.producer).tally;
                 results.lost.unanswered += run.records;
-                results
-                    .acked
-                    .overdue(time, self.ledger.now().saturating_sub(run.due), run.records);
+                results.acked.record_overdue(
+                    time,
+                    self.ledger.now().saturating_sub(run.due),
+                    run.records,
+                );
             }
         }
     }
@@ -368,11 +370,11 @@ impl Member {
             events,
             status,
         } = &mut *self.account();
-        let seen = self.reach(partition, next);
+        let previous_position = self.reach(partition, next);
         for (offset, value) in records {
             let is_own = value.get(STAMP_LEN..MARK_LEN) == Some(&plan.id.to_le_bytes()[..]);
             let due = stamp_of(value).filter(|_| is_own);
-            if offset < seen {
+            if offset < previous_position {
                 events.redelivered += u64::from(due.unwrap_or(now) >= plan.window.from);
             } else if is_own || plan.producers == 0 {
                 status.all_delivered += 1;
@@ -401,9 +403,9 @@ pub(super) struct Assignment {
 
 impl Drop for Assignment {
     fn drop(&mut self) {
-        let all = &mut self.member.account().status.membership;
-        all.members -= self.share.members;
-        all.readers -= self.share.readers;
-        all.partitions -= self.share.partitions;
+        let total = &mut self.member.account().status.membership;
+        total.members -= self.share.members;
+        total.readers -= self.share.readers;
+        total.partitions -= self.share.partitions;
     }
 }

@@ -85,13 +85,13 @@ pub(crate) async fn run_on(
         }
         let groups = plan.group_names().map(|(group, _)| group).collect();
         let delete = |group: String| async move { target.delete_group(&group).await };
-        if let Err((left, error)) =
+        if let Err((undeleted, error)) =
             crate::cleanup::delete_each(groups, REQUEST_TIMEOUT, delete).await
         {
             failures.push(format!(
                 "{} of the groups could not be deleted, first {}: {error}",
-                left.len(),
-                left[0]
+                undeleted.len(),
+                undeleted[0]
             ));
         }
         measured
@@ -114,9 +114,11 @@ pub(crate) async fn run_on(
     measured
 }
 
-async fn bounded<T>(request: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
+async fn with_timeout<T>(
+    request: impl Future<Output = Result<T, BenchError>>,
+) -> Result<T, BenchError> {
     let response = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
-    response.unwrap_or(Err(BenchError::Unanswered(
+    response.unwrap_or(Err(BenchError::TimedOut(
         "a request after the run timed out",
     )))
 }
@@ -152,7 +154,7 @@ impl Run<'_> {
             load.progress,
         );
         let mut phases = Phases::new(plan, load);
-        while !phases.is_over() {
+        while !phases.is_finished() {
             tokio::time::sleep(POLL).await;
             let status = fleet.poll(phases.control).await;
             live.set(status.acked, status.delivered, status.lag(plan.groups));
@@ -230,7 +232,7 @@ impl Run<'_> {
                 return Err(BenchError::Interrupted);
             }
             if Instant::now() > deadline {
-                return Err(BenchError::Unanswered(
+                return Err(BenchError::TimedOut(
                     "the groups were not assigned all partitions",
                 ));
             }
@@ -247,7 +249,7 @@ impl Run<'_> {
         if short == 0 {
             return;
         }
-        let ends = bounded(self.target.offsets(self.topics, StartFrom::Tail)).await;
+        let ends = with_timeout(self.target.offsets(self.topics, StartFrom::Tail)).await;
         let is_read = ends.is_ok_and(|ends| {
             let mut groups = plan.group_names().zip(&outcome.positions);
             groups.all(|((_, topic), read)| {
@@ -264,7 +266,7 @@ impl Run<'_> {
 
     /// Reports the brokers that have left the cluster, which retries would otherwise hide.
     async fn check_brokers(&self, before: &[i64], results: &mut ClientResults) {
-        match bounded(self.target.brokers()).await {
+        match with_timeout(self.target.brokers()).await {
             Ok(now) => {
                 for broker in before.iter().filter(|broker| !now.contains(broker)) {
                     results.error(format!("broker {broker} left the cluster during the run"));

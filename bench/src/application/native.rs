@@ -23,7 +23,7 @@ use crate::endpoint::Quic;
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The time without records after which a member reports its positions.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Producer {
     client: Client,
@@ -205,13 +205,16 @@ async fn poll(
     member: &Member,
     consumer: &mut GroupConsumer,
 ) -> Result<std::convert::Infallible, ClientError> {
-    let mut idle = IDLE;
+    let mut idle = IDLE_INTERVAL;
     loop {
-        member.ledger.until(|state| state != State::Paused).await;
+        member
+            .ledger
+            .wait_until(|state| state != State::Paused)
+            .await;
         match tokio::time::timeout(idle, consumer.next_batch(usize::MAX)).await {
             Ok(batch) => {
                 count(member, &batch?);
-                idle = IDLE;
+                idle = IDLE_INTERVAL;
             }
             Err(_) => {
                 report_positions(member, consumer);

@@ -136,9 +136,9 @@ impl Node {
         endpoint: &Endpoint,
     ) -> Result<Self, BenchError> {
         let ledger = Ledger::new(plan);
-        let own = |count| (share.node..count).step_by(share.nodes);
+        let local_indexes = |count| (share.node..count).step_by(share.nodes);
         let (mut producers, mut members) = (JoinSet::new(), JoinSet::new());
-        for index in own(ledger.plan.producers) {
+        for index in local_indexes(ledger.plan.producers) {
             let source = Source::new(&ledger, index);
             match endpoint {
                 Endpoint::Kafka(cluster) => producers.spawn(
@@ -153,7 +153,7 @@ impl Node {
                 ),
             };
         }
-        for index in own(ledger.plan.full_membership().members) {
+        for index in local_indexes(ledger.plan.full_membership().members) {
             members.spawn(consume(
                 endpoint.clone(),
                 Member {

@@ -13,7 +13,7 @@ const GRACE: Duration = Duration::from_secs(15);
 const STOPPED_GRACE: Duration = Duration::from_secs(3);
 
 /// How long the run waits for any record, or for a backlog to shrink.
-const STALL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lag that counts as caught up, as in the OpenMessaging Benchmark.
 const CAUGHT_UP: u64 = 1_000;
@@ -33,7 +33,7 @@ enum Phase {
     },
     /// There are no producers, and the consumers read the existing records.
     Reading,
-    Over,
+    Finished,
 }
 
 pub(super) struct Phases<'a> {
@@ -74,8 +74,8 @@ impl<'a> Phases<'a> {
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.phase == Phase::Over
+    pub(super) fn is_finished(&self) -> bool {
+        self.phase == Phase::Finished
     }
 
     /// Ends the schedule early. Repeated calls have no further effect.
@@ -85,7 +85,7 @@ impl<'a> Phases<'a> {
         self.phase = match self.phase {
             Phase::Building | Phase::Draining { .. } | Phase::Producing => Phase::Producing,
             Phase::CatchingUp { .. } => self.phase,
-            Phase::Reading | Phase::Over => Phase::Over,
+            Phase::Reading | Phase::Finished => Phase::Finished,
         };
     }
 
@@ -93,7 +93,7 @@ impl<'a> Phases<'a> {
         let records = status.all_acked + status.all_delivered;
         if records != self.progress.0 {
             self.progress = (records, now);
-        } else if now > self.progress.1 + STALL {
+        } else if now > self.progress.1 + STALL_TIMEOUT {
             self.stop(
                 now,
                 "the run ended early: no record was acknowledged or consumed for a minute",
@@ -129,18 +129,18 @@ impl<'a> Phases<'a> {
                     reached_at: now,
                 }
             }
-            Phase::Draining { reached_at, .. } if now > reached_at + STALL => self.stop(
+            Phase::Draining { reached_at, .. } if now > reached_at + STALL_TIMEOUT => self.stop(
                 now,
                 "the run ended early: the backlog did not shrink for a minute",
             ),
-            Phase::Producing if status.producers == 0 && lag == 0 => self.phase = Phase::Over,
+            Phase::Producing if status.producers == 0 && lag == 0 => self.phase = Phase::Finished,
             Phase::Producing if status.producers == 0 || is_overdue => {
                 self.phase = Phase::CatchingUp { since: now }
             }
             Phase::CatchingUp { since } if lag == 0 || now > since + grace => {
-                self.phase = Phase::Over
+                self.phase = Phase::Finished
             }
-            Phase::Reading if self.has_read_all(status) => self.phase = Phase::Over,
+            Phase::Reading if self.has_read_all(status) => self.phase = Phase::Finished,
             _ => {}
         }
         self.control.pause_consumers = self.phase == Phase::Building && now >= from;
@@ -215,7 +215,7 @@ mod tests {
             let now = Duration::from_secs(*second);
             phases.stop(now, "interrupted");
             phases.advance(now, &status);
-            phases.is_over()
+            phases.is_finished()
         });
         assert_eq!(over_at, Some(14));
     }
@@ -227,7 +227,7 @@ mod tests {
         for second in 0..120 {
             advance(&mut phases, second, second);
         }
-        assert!(phases.is_over() && phases.failure.unwrap().contains("backlog"));
+        assert!(phases.is_finished() && phases.failure.unwrap().contains("backlog"));
         assert_eq!(phases.backlog.unwrap().drain_seconds, None);
     }
 }

@@ -9,7 +9,7 @@ use super::Plan;
 use super::ledger::Ledger;
 use crate::options::{Keys, STAMP_LEN};
 use crate::shape::BatchSize;
-use crate::window::DRAIN;
+use crate::window::DRAIN_TIMEOUT;
 
 /// The length of the scheduled time and the run's id at the start of a value.
 pub(crate) const MARK_LEN: usize = STAMP_LEN + size_of::<u32>();
@@ -22,7 +22,7 @@ pub(crate) const MAX_ZIPF_KEYS: u64 = 10_000_000;
 
 /// Warm-up records that are this late when the measurement starts are skipped. Otherwise a rate far
 /// above the broker's capacity would leave nothing to measure.
-const WARM_UP_ARREARS: Duration = Duration::from_secs(1);
+const MAX_WARM_UP_DELAY: Duration = Duration::from_secs(1);
 
 /// Unsent records are accounted in at most this many groups, because there can be billions.
 const UNSENT_GROUPS: u64 = 1_000;
@@ -44,10 +44,10 @@ pub(super) struct Source {
     /// The number of the next record among those of all producers.
     number: u64,
     /// Records still to be measured, or `None` if the run ends by time.
-    left: Option<u64>,
+    remaining: Option<u64>,
     random: fastrand::Rng,
     /// The position in the round robin of keys, or of partitions without keys.
-    turn: u64,
+    round_robin_position: u64,
     /// The bytes that the current partition has received, without keys.
     sticky_bytes: BatchSize,
     pool_position: usize,
@@ -65,10 +65,10 @@ impl Source {
             index,
             partitions: plan.topic(index).starts.len() as u32,
             number,
-            left: plan
+            remaining: plan
                 .count
                 .map(|count| count / producers + u64::from(number < count % producers)),
-            turn: random.u32(..).into(),
+            round_robin_position: random.u32(..).into(),
             sticky_bytes: BatchSize::EMPTY,
             pool_position: random.usize(..plan.pool.len() / plan.size.to) * plan.size.to,
             random,
@@ -81,15 +81,15 @@ impl Source {
     pub(super) fn due(&mut self, now: Duration) -> Option<Duration> {
         let (end, from) = (self.ledger.end(), self.ledger.plan.window.from);
         let due = match self.scheduled(self.number) {
-            Some(due) if due < from && now >= from && due + WARM_UP_ARREARS < now => {
+            Some(due) if due < from && now >= from && due + MAX_WARM_UP_DELAY < now => {
                 self.number += self.records_before(from) * self.ledger.plan.producers as u64;
                 self.scheduled(self.number)?
             }
             Some(due) => due,
-            None if self.ledger.holds_producers() => now + Duration::from_millis(5),
+            None if self.ledger.pauses_producers() => now + Duration::from_millis(5),
             None => now,
         };
-        (due < end && now < end + DRAIN && self.left != Some(0)).then_some(due)
+        (due < end && now < end + DRAIN_TIMEOUT && self.remaining != Some(0)).then_some(due)
     }
 
     /// Returns the next record if it is due.
@@ -98,8 +98,8 @@ impl Source {
         let key = self.next_key();
         let plan = &self.ledger.plan;
         self.number += plan.producers as u64;
-        if let Some(left) = self.left.as_mut().filter(|_| due >= plan.window.from) {
-            *left -= 1;
+        if let Some(remaining) = self.remaining.as_mut().filter(|_| due >= plan.window.from) {
+            *remaining -= 1;
         }
         let size = self.random.usize(plan.size.from..=plan.size.to);
         if self.pool_position + size > plan.pool.len() {
@@ -122,10 +122,12 @@ impl Source {
                 // Each partition receives one batch's worth of bytes in turn (KIP-794).
                 self.sticky_bytes = self.sticky_bytes.with(None, size);
                 if self.sticky_bytes.exceeds(plan.batch_limit()) {
-                    (self.turn, self.sticky_bytes) =
-                        (self.turn + 1, BatchSize::EMPTY.with(None, size));
+                    (self.round_robin_position, self.sticky_bytes) = (
+                        self.round_robin_position + 1,
+                        BatchSize::EMPTY.with(None, size),
+                    );
                 }
-                (self.turn % u64::from(self.partitions)) as usize
+                (self.round_robin_position % u64::from(self.partitions)) as usize
             }
         };
         Some(Record {
@@ -140,9 +142,9 @@ impl Source {
     /// Returns when the schedule ends, by time or by count. During the warm-up, an end by count is
     /// too early by the rest of the warm-up.
     pub(super) fn end(&self) -> Duration {
-        let last = self.left.and_then(|left| {
+        let last = self.remaining.and_then(|remaining| {
             let producers = self.ledger.plan.producers as u64;
-            let ahead = left.saturating_sub(1).saturating_mul(producers);
+            let ahead = remaining.saturating_sub(1).saturating_mul(producers);
             self.scheduled(self.number.saturating_add(ahead))
         });
         self.ledger.end().min(last.unwrap_or(Duration::MAX))
@@ -152,7 +154,7 @@ impl Source {
     pub(super) fn abandon(&self, now: Duration) {
         let first = self.records_before(self.ledger.plan.window.from);
         let last = self.records_before(self.ledger.end().min(now));
-        let last = last.min(first.saturating_add(self.left.unwrap_or(u64::MAX)));
+        let last = last.min(first.saturating_add(self.remaining.unwrap_or(u64::MAX)));
         let step = last.saturating_sub(first).div_ceil(UNSENT_GROUPS).max(1);
         for ahead in (first..last).step_by(step as usize) {
             let due = self.scheduled(self.number + ahead * self.ledger.plan.producers as u64);
@@ -165,8 +167,8 @@ impl Source {
         let count = self.ledger.plan.key_count;
         Some(match self.ledger.plan.keys? {
             Keys::RoundRobin => {
-                self.turn += 1;
-                self.turn % count
+                self.round_robin_position += 1;
+                self.round_robin_position % count
             }
             Keys::Uniform => self.random.u64(..count),
             Keys::Zipf(_) => {
@@ -184,8 +186,9 @@ impl Source {
     fn records_before(&self, time: Duration) -> u64 {
         let plan = &self.ledger.plan;
         let rate = plan.rate.map_or(0, |rate| u128::from(rate.get()));
-        let all = (time.as_nanos() * rate).div_ceil(1_000_000_000) as u64;
-        all.saturating_sub(self.number)
+        let total = (time.as_nanos() * rate).div_ceil(1_000_000_000) as u64;
+        total
+            .saturating_sub(self.number)
             .div_ceil(plan.producers as u64)
     }
 }

@@ -28,12 +28,12 @@ pub struct Binding {
 impl Binding {
     /// Selects the limits that apply to this load.
     #[must_use]
-    pub fn of(kind: Kind, load: &Load) -> Self {
+    pub fn for_load(kind: Kind, load: &Load) -> Self {
         let batch = batch_bytes(load);
         let durable = !load.topic_settings().contains(&("write.caching", "true"));
         let in_time = load.is_open_loop();
         let one_by_one = load.in_flight() == 1 && batch <= AppendSize::Kib4.bytes() as u64;
-        let responded = load.acks != AcksOption::None || kind == Kind::E2e;
+        let expects_response = load.acks != AcksOption::None || kind == Kind::E2e;
         let [up, down, round_trip] = match load.kafka {
             Some(_) => [Probe::TcpStream, Probe::TcpStream, Probe::TcpRoundTrip],
             None => [Probe::StreamUp, Probe::StreamDown, Probe::RoundTrip],
@@ -48,7 +48,7 @@ impl Binding {
                 probes,
             };
         }
-        if responded && (in_time || one_by_one) {
+        if expects_response && (in_time || one_by_one) {
             let mut probes = vec![round_trip];
             if durable && load.acks != AcksOption::None {
                 let size = AppendSize::holding(batch).map_or(LARGEST, |size| size.min(LARGEST));
@@ -78,20 +78,20 @@ impl Binding {
     ) -> Option<Reached> {
         let pairs = before.iter().zip(&after);
         let items: Vec<Item> = pairs.map(|(before, after)| mean(before, after)).collect();
-        let found = |probe: &Probe| items.iter().find(|of| of.name == probe.name());
-        let parts: Vec<&Item> = self.probes.iter().filter_map(found).collect();
-        let (binding, limit, reached) = match self.measure {
+        let find_item = |probe: &Probe| items.iter().find(|item| item.name == probe.name());
+        let parts: Vec<&Item> = self.probes.iter().filter_map(find_item).collect();
+        let (binding, limit, achieved) = match self.measure {
             Measure::Latency => {
-                let medians = parts.iter().filter_map(|of| of.latency.as_ref());
-                let names: Vec<&str> = parts.iter().map(|of| of.name.as_str()).collect();
-                let limit = medians.map(|of| of.p50_us).sum();
+                let medians = parts.iter().filter_map(|item| item.latency.as_ref());
+                let names: Vec<&str> = parts.iter().map(|item| item.name.as_str()).collect();
+                let limit = medians.map(|item| item.p50_us).sum();
                 (names.join(" + "), limit, report.latency()?.p50_us)
             }
             Measure::Throughput => {
-                let rates = parts.iter().filter_map(|of| of.megabytes_per_second);
+                let rates = parts.iter().filter_map(|item| item.megabytes_per_second);
                 let (limit, min) = rates
                     .zip(&parts)
-                    .min_by(|(one, _), (other, _)| one.total_cmp(other))?;
+                    .min_by(|(left, _), (other, _)| left.total_cmp(other))?;
                 (min.name.clone(), limit, report.megabytes_per_second)
             }
         };
@@ -99,8 +99,8 @@ impl Binding {
             binding,
             measure: self.measure,
             limit,
-            reached,
-            ratio: reached / limit,
+            reached: achieved,
+            ratio: achieved / limit,
             items,
             before,
             after,
@@ -124,25 +124,27 @@ fn mean_write(load: &Load, batch: u64) -> AppendSize {
 }
 
 fn mean(before: &Item, after: &Item) -> Item {
-    let mid = |of: fn(&Quantiles) -> f64| {
-        let both = before.latency.as_ref().zip(after.latency.as_ref());
-        both.map_or(0.0, |(one, other)| f64::midpoint(of(one), of(other)))
+    let midpoint = |quantile: fn(&Quantiles) -> f64| {
+        let latencies = before.latency.as_ref().zip(after.latency.as_ref());
+        latencies.map_or(0.0, |(first, other)| {
+            f64::midpoint(quantile(first), quantile(other))
+        })
     };
     let rates = before.megabytes_per_second.zip(after.megabytes_per_second);
     Item {
         name: before.name.clone(),
         count: before.count + after.count,
-        megabytes_per_second: rates.map(|(one, other)| f64::midpoint(one, other)),
+        megabytes_per_second: rates.map(|(first, other)| f64::midpoint(first, other)),
         latency: before.latency.is_some().then(|| Quantiles {
-            p50_us: mid(|of| of.p50_us),
-            p99_us: mid(|of| of.p99_us),
-            p99_9_us: mid(|of| of.p99_9_us),
-            max_us: mid(|of| of.max_us),
+            p50_us: midpoint(|quantile| quantile.p50_us),
+            p99_us: midpoint(|quantile| quantile.p99_us),
+            p99_9_us: midpoint(|quantile| quantile.p99_9_us),
+            max_us: midpoint(|quantile| quantile.max_us),
         }),
         shard_cpu_seconds_per_gb: before
             .shard_cpu_seconds_per_gb
             .zip(after.shard_cpu_seconds_per_gb)
-            .map(|(one, other)| f64::midpoint(one, other)),
+            .map(|(first, other)| f64::midpoint(first, other)),
     }
 }
 
@@ -153,8 +155,8 @@ mod tests {
 
     fn names(kind: Kind, line: &str) -> (Measure, String) {
         let load = load(&line.split_ascii_whitespace().collect::<Vec<_>>());
-        let binding = Binding::of(kind, &load);
-        let names: Vec<String> = binding.probes.iter().map(|of| of.name()).collect();
+        let binding = Binding::for_load(kind, &load);
+        let names: Vec<String> = binding.probes.iter().map(|probe| probe.name()).collect();
         (binding.measure, names.join(" "))
     }
 
@@ -249,7 +251,7 @@ mod tests {
     fn throughput_is_compared_with_the_lowest_mean_limit() {
         let load = load(&["produce", "--batch", "256", "--in-flight", "4"]);
         let report = Report::new(Kind::Produce, &load, &measured());
-        let binding = Binding::of(Kind::Produce, &load);
+        let binding = Binding::for_load(Kind::Produce, &load);
         let append = Probe::Append(AppendSize::Kib256, BlockState::Zeroed);
         let figures = |up, disk| {
             vec![
@@ -258,15 +260,15 @@ mod tests {
             ]
         };
         // The run reached 1 MB/s. The stream's mean is 5 and the disk's is 4.
-        let reached = binding.evaluate(&report, figures(3.0, 6.0), figures(7.0, 2.0));
-        let reached = reached.unwrap();
-        assert_eq!(reached.binding, "disk.append.256KiB");
-        assert_eq!((reached.limit, reached.reached), (4.0, 1.0));
-        assert_eq!(reached.ratio, 0.25);
-        assert_eq!(reached.items[0].megabytes_per_second, Some(5.0));
-        assert_eq!(reached.items[1].latency.unwrap().p99_us, 160.0);
-        assert_eq!(reached.items[1].count, 20);
-        let json = serde_json::to_value(&reached).unwrap();
+        let evaluation = binding.evaluate(&report, figures(3.0, 6.0), figures(7.0, 2.0));
+        let evaluation = evaluation.unwrap();
+        assert_eq!(evaluation.binding, "disk.append.256KiB");
+        assert_eq!((evaluation.limit, evaluation.reached), (4.0, 1.0));
+        assert_eq!(evaluation.ratio, 0.25);
+        assert_eq!(evaluation.items[0].megabytes_per_second, Some(5.0));
+        assert_eq!(evaluation.items[1].latency.unwrap().p99_us, 160.0);
+        assert_eq!(evaluation.items[1].count, 20);
+        let json = serde_json::to_value(&evaluation).unwrap();
         assert_eq!(json["binding"], "disk.append.256KiB");
         assert_eq!(json["measure"], "throughput");
         assert_eq!(json["ratio"], 0.25);
@@ -277,7 +279,7 @@ mod tests {
     fn latency_is_compared_with_the_sum_of_medians() {
         let load = load(&["produce"]);
         let report = Report::new(Kind::Produce, &load, &measured());
-        let binding = Binding::of(Kind::Produce, &load);
+        let binding = Binding::for_load(Kind::Produce, &load);
         let append = Probe::Append(AppendSize::Kib4, BlockState::Zeroed);
         let figures = |round_trip, disk| {
             vec![
@@ -285,22 +287,25 @@ mod tests {
                 item(append, Some(50.0), Some(disk)),
             ]
         };
-        let reached = binding.evaluate(&report, figures(30.0, 80.0), figures(50.0, 100.0));
-        let reached = reached.unwrap();
-        assert_eq!(reached.binding, "quic.round_trip.1KiB + disk.append.4KiB");
-        assert_eq!(reached.limit, 130.0);
+        let evaluation = binding.evaluate(&report, figures(30.0, 80.0), figures(50.0, 100.0));
+        let evaluation = evaluation.unwrap();
+        assert_eq!(
+            evaluation.binding,
+            "quic.round_trip.1KiB + disk.append.4KiB"
+        );
+        assert_eq!(evaluation.limit, 130.0);
         let median = report.latency().unwrap().p50_us;
-        assert!((reached.ratio - median / 130.0).abs() < 1e-9);
+        assert!((evaluation.ratio - median / 130.0).abs() < 1e-9);
     }
 
     #[test]
     fn a_run_that_measured_nothing_has_no_ratio() {
         let load = load(&["produce"]);
-        let mut nothing = measured();
-        nothing.tally = crate::measure::ClientResults::default();
-        let report = Report::new(Kind::Produce, &load, &nothing);
+        let mut empty_report = measured();
+        empty_report.tally = crate::measure::ClientResults::default();
+        let report = Report::new(Kind::Produce, &load, &empty_report);
         let figures = vec![item(Probe::RoundTrip, None, Some(30.0))];
-        let binding = Binding::of(Kind::Produce, &load);
+        let binding = Binding::for_load(Kind::Produce, &load);
         assert_eq!(binding.evaluate(&report, figures.clone(), figures), None);
     }
 }

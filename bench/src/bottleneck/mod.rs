@@ -19,7 +19,7 @@ use crate::report::Report;
 pub struct PartialLimits {
     binding: Binding,
     gauge: Gauge,
-    each: Duration,
+    probe_duration: Duration,
     before: Vec<Item>,
 }
 
@@ -33,18 +33,18 @@ impl PartialLimits {
         if !load.limits.limits {
             return Ok(None);
         }
-        let binding = Binding::of(kind, load);
-        let mut around = Self {
+        let binding = Binding::for_load(kind, load);
+        let mut limits = Self {
             gauge: Gauge::new(&directory(load, &binding)?),
-            each: load.limits.limits_duration,
+            probe_duration: load.limits.limits_duration,
             before: Vec::new(),
             binding,
         };
-        for probe in around.binding.probes.clone() {
-            around.gauge.prepare(probe).await?;
+        for probe in limits.binding.probes.clone() {
+            limits.gauge.prepare(probe).await?;
         }
-        around.before = around.measure().await?;
-        Ok(Some(around))
+        limits.before = limits.measure().await?;
+        Ok(Some(limits))
     }
 
     /// Measures the limits again after the run. Returns `None` if the run has no result to compare.
@@ -62,7 +62,7 @@ impl PartialLimits {
         }
         let mut items = Vec::new();
         for probe in self.binding.probes.clone() {
-            items.push(self.gauge.measure(probe, self.each).await?);
+            items.push(self.gauge.measure(probe, self.probe_duration).await?);
         }
         Ok(items)
     }

@@ -54,12 +54,12 @@ impl<'a> Variant<'a> {
     fn new(
         label: &'static str,
         load: &'a [String],
-        more: Option<&'a str>,
+        extra_arguments: Option<&'a str>,
     ) -> Result<Self, BenchError> {
         let arguments: Vec<_> = load
             .iter()
             .map(String::as_str)
-            .chain(more.unwrap_or_default().split_whitespace())
+            .chain(extra_arguments.unwrap_or_default().split_whitespace())
             .chain(["--json"])
             .collect();
         let parsed = Options::try_parse_from(["millrace-bench"].iter().chain(&arguments))

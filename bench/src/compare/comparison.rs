@@ -89,10 +89,10 @@ pub(super) enum Verdict {
 
 impl Comparison {
     pub(super) fn new(baseline: &Runs, candidate: &Runs, threshold: Option<Percent>) -> Self {
-        let both = [baseline, candidate];
+        let variants = [baseline, candidate];
         let figures: Vec<_> = FIGURES
             .into_iter()
-            .filter_map(|(name, unit, read)| Figure::new(name, unit, both, read))
+            .filter_map(|(name, unit, read)| Figure::new(name, unit, variants, read))
             .collect();
         let stages: Vec<_> = Stage::ALL
             .iter()
@@ -106,7 +106,7 @@ impl Comparison {
                             .max(MIN_STAGE_US),
                     )
                 };
-                Figure::new(stage.name(), Unit::Microseconds, both, mean)
+                Figure::new(stage.name(), Unit::Microseconds, variants, mean)
             })
             .collect();
         let differs = figures
@@ -126,7 +126,7 @@ impl Comparison {
             warnings: Vec::new(),
             failures: Vec::new(),
         };
-        for runs in both {
+        for runs in variants {
             comparison.check_runs(runs, threshold);
         }
         match threshold {
@@ -147,11 +147,11 @@ impl Comparison {
     }
 
     fn check_runs(&mut self, runs: &Runs, threshold: Option<Percent>) {
-        let count = |what: &str, applies: fn(&Report) -> bool| {
+        let count = |description: &str, applies: fn(&Report) -> bool| {
             let count = runs.reports.iter().filter(|run| applies(run)).count();
             (count > 0).then(|| {
                 format!(
-                    "{}: {count} of {} runs {what}",
+                    "{}: {count} of {} runs {description}",
                     runs.label,
                     runs.reports.len()
                 )

@@ -17,11 +17,11 @@ pub(super) struct Difference {
 
 pub(super) fn between(baseline: &Runs, candidate: &Runs) -> Vec<Difference> {
     let reports = baseline.reports.iter().chain(&candidate.reports);
-    let mut all: Vec<_> = reports.clone().map(conditions).collect();
+    let mut all_conditions: Vec<_> = reports.clone().map(conditions).collect();
     let settings: Option<Vec<_>> = reports
         .map(|report| report.broker_settings.as_ref())
         .collect();
-    for (conditions, settings) in all.iter_mut().zip(settings.unwrap_or_default()) {
+    for (conditions, settings) in all_conditions.iter_mut().zip(settings.unwrap_or_default()) {
         for (name, values) in settings {
             conditions.insert(
                 format!("broker setting {name}"),
@@ -29,8 +29,8 @@ pub(super) fn between(baseline: &Runs, candidate: &Runs) -> Vec<Difference> {
             );
         }
     }
-    let names: BTreeSet<_> = all.iter().flat_map(BTreeMap::keys).collect();
-    let (before, after) = all.split_at(baseline.reports.len());
+    let names: BTreeSet<_> = all_conditions.iter().flat_map(BTreeMap::keys).collect();
+    let (before, after) = all_conditions.split_at(baseline.reports.len());
     names
         .into_iter()
         .filter_map(|name| {
@@ -51,14 +51,14 @@ pub(super) fn between(baseline: &Runs, candidate: &Runs) -> Vec<Difference> {
 }
 
 fn conditions(report: &Report) -> BTreeMap<String, String> {
-    let place = report.place.clone();
+    let location = report.place.clone();
     let others = [
         ("mode", Some(report.mode.to_string())),
-        ("CPU", Some(place.cpu)),
-        ("cores", Some(place.cores.to_string())),
-        ("kernel", Some(place.kernel)),
-        ("millrace-bench", Some(place.version)),
-        ("commit", place.commit),
+        ("CPU", Some(location.cpu)),
+        ("cores", Some(location.cores.to_string())),
+        ("kernel", Some(location.kernel)),
+        ("millrace-bench", Some(location.version)),
+        ("commit", location.commit),
         ("file system", report.file_system.clone()),
     ];
     let others = others

@@ -47,11 +47,12 @@ impl Estimate {
         let ratio = (b.mean - a.mean).exp();
         let interval = (baseline.len() > 1 && candidate.len() > 1).then(|| {
             let variance = a.variance + b.variance;
-            let freedom = variance.powi(2)
-                / (a.variance.powi(2) / a.freedom + b.variance.powi(2) / b.freedom);
+            let degrees_of_freedom = variance.powi(2)
+                / (a.variance.powi(2) / a.degrees_of_freedom
+                    + b.variance.powi(2) / b.degrees_of_freedom);
             let (_, t) = STUDENT
                 .into_iter()
-                .rfind(|(row, _)| *row <= freedom + 1e-9)
+                .rfind(|(row, _)| *row <= degrees_of_freedom + 1e-9)
                 .unwrap_or(STUDENT[0]);
             let factor = (t * variance.sqrt()).exp();
             Interval {
@@ -79,7 +80,7 @@ struct LogMean {
     mean: f64,
     /// The variance of the mean.
     variance: f64,
-    freedom: f64,
+    degrees_of_freedom: f64,
 }
 
 impl LogMean {
@@ -90,7 +91,7 @@ impl LogMean {
         Self {
             mean,
             variance: squares / (count - 1.0) / count,
-            freedom: count - 1.0,
+            degrees_of_freedom: count - 1.0,
         }
     }
 }

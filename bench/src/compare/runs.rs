@@ -100,11 +100,11 @@ mod tests {
         std::fs::write(&a, format!("{report}")).unwrap();
         std::fs::write(&b, format!("\u{feff}{report:#}\r\n{report}")).unwrap();
         let variants = read(&[a.clone(), b.clone(), format!("other={a}")]).unwrap();
-        let found: Vec<_> = variants
+        let actual: Vec<_> = variants
             .iter()
             .map(|runs| (&*runs.label, runs.reports.len()))
             .collect();
-        assert_eq!(found, [(&*a, 1), (&*b, 2), ("other", 1)]);
+        assert_eq!(actual, [(&*a, 1), (&*b, 2), ("other", 1)]);
     }
 
     #[test]

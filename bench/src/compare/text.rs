@@ -67,7 +67,7 @@ impl Comparison {
             return "a single run cannot separate a difference from noise: use --repeat".to_owned();
         }
         let mut parts = Vec::new();
-        for (verdict, word) in [(Verdict::Worse, "worse"), (Verdict::Better, "better")] {
+        for (verdict, label) in [(Verdict::Worse, "worse"), (Verdict::Better, "better")] {
             let names: Vec<_> = self
                 .figures
                 .iter()
@@ -75,7 +75,7 @@ impl Comparison {
                 .map(|figure| figure.name.as_str())
                 .collect();
             if !names.is_empty() {
-                parts.push(format!("{word} {}", names.join(", ")));
+                parts.push(format!("{label} {}", names.join(", ")));
             }
         }
         parts.extend(

@@ -16,7 +16,7 @@ use crate::report::{Point, Report, Summary, byte_rate};
 use crate::sweep::SweepPoint;
 use crate::usage::Stretch;
 pub(crate) use rows::{Row, figure_rows};
-use rows::{limit_rows, load_rows, place_rows, ramp_rows};
+use rows::{environment_rows, limit_rows, load_rows, ramp_rows};
 
 /// Renders the page for the reports, which are identified by their labels.
 #[must_use]
@@ -28,7 +28,7 @@ pub fn page(reports: &[Report]) -> String {
 pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
     let mut out = String::new();
     let title = match reports {
-        [one] => one.label.clone(),
+        [report] => report.label.clone(),
         _ => "Runs side by side".to_owned(),
     };
     let _ = write!(
@@ -45,18 +45,18 @@ pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
             escape(preface)
         );
     }
-    if let [one] = reports {
-        for caveat in one.caveats() {
+    if let [report] = reports {
+        for caveat in report.caveats() {
             let _ = writeln!(out, "<p class=\"bad\">{}</p>", escape(&caveat));
         }
-        out.push_str(&figures(one));
+        out.push_str(&figures(report));
     }
     for (heading, chart) in [
         ("Latency against throughput", sweeps(reports)),
         ("Latency by percentile", percentiles(reports)),
         ("Throughput over time", throughput(reports)),
         ("Latency over time", latency(reports)),
-        ("Processors over time", processors(reports)),
+        ("Processors over time", cpu_usage(reports)),
         (
             "Stages of the broker by percentile",
             stages::percentiles(reports),
@@ -82,7 +82,7 @@ pub(crate) fn page_with(reports: &[Report], preface: &str) -> String {
         &mut out,
         "Machine and program",
         reports,
-        &place_rows(reports),
+        &environment_rows(reports),
     );
     out.push_str("</body>\n</html>\n");
     out
@@ -109,7 +109,7 @@ fn section(out: &mut String, heading: &str, reports: &[Report], rows: &[Row]) {
 
 /// Renders the headline figures.
 fn figures(report: &Report) -> String {
-    let mut shown = vec![
+    let mut figures = vec![
         (
             byte_rate(report.megabytes_per_second),
             "value bytes over wall time",
@@ -117,7 +117,7 @@ fn figures(report: &Report) -> String {
         (grouped(report.records_per_second), "records/s"),
     ];
     if let Some(latency) = report.latency() {
-        let what = match report.mode {
+        let caption = match report.mode {
             Kind::E2e => ["end to end, median", "end to end, p99", "end to end, p99.9"],
             _ => [
                 "acknowledged, median",
@@ -126,29 +126,29 @@ fn figures(report: &Report) -> String {
             ],
         };
         let values = [latency.p50_us, latency.p99_us, latency.p99_9_us];
-        shown.extend(values.map(micros).into_iter().zip(what));
+        figures.extend(values.map(micros).into_iter().zip(caption));
     }
     if let Some(limits) = &report.limits {
-        let what = match limits.measure {
+        let caption = match limits.measure {
             crate::limits::Measure::Latency => "times the machine's minimum latency",
             crate::limits::Measure::Throughput => "of the machine's maximum throughput",
         };
-        shown.push((format!("{:.2}", limits.ratio), what));
+        figures.push((format!("{:.2}", limits.ratio), caption));
     }
     if let (Some(cpu), Some(broker)) = (report.broker_cpu_seconds_per_gb, report.usage.broker) {
-        let whose = match broker.embedded {
+        let cpu_caption = match broker.embedded {
             true => "CPU-s per GB, broker and load",
             false => "broker CPU-s per GB",
         };
-        shown.push((format!("{cpu:.2}"), whose));
+        figures.push((format!("{cpu:.2}"), cpu_caption));
     }
     let mut out = String::from("<div class=\"figures\">");
-    for (value, what) in shown {
+    for (value, caption) in figures {
         let _ = write!(
             out,
             "<div class=\"figure\"><b>{}</b><span>{}</span></div>",
             escape(&value),
-            escape(what)
+            escape(caption)
         );
     }
     out.push_str("</div>\n");
@@ -180,14 +180,14 @@ fn sweeps(reports: &[Report]) -> Chart {
         .enumerate()
         .filter(|(_, report)| !report.sweep.is_empty())
     {
-        for (what, stroke, latency) in kinds {
+        for (title, stroke, latency) in kinds {
             let points = report
                 .sweep
                 .iter()
                 .filter_map(|point| Some((point.records_per_second, latency(point)?)));
             let name = match reports.len() {
-                1 => what.to_owned(),
-                _ => format!("{}: {what}", report.label),
+                1 => title.to_owned(),
+                _ => format!("{}: {title}", report.label),
             };
             lines.push(Line {
                 name,
@@ -211,20 +211,20 @@ fn sweeps(reports: &[Report]) -> Chart {
 fn percentiles(reports: &[Report]) -> Chart {
     let mut lines = Vec::new();
     for (colour, report) in reports.iter().enumerate() {
-        let both = [&report.end_to_end_latency, &report.ack_latency];
+        let latencies = [&report.end_to_end_latency, &report.ack_latency];
         let kinds = [("end to end", Stroke::Solid), ("ack", Stroke::Dashed)];
-        for (latency, (what, stroke)) in both.into_iter().zip(kinds) {
+        for (latency, (title, stroke)) in latencies.into_iter().zip(kinds) {
             let Some(latency) = latency else { continue };
-            let alone = report.end_to_end_latency.is_none();
-            let name = match (reports.len(), alone) {
-                (1, _) => what.to_owned(),
+            let is_ack_only = report.end_to_end_latency.is_none();
+            let name = match (reports.len(), is_ack_only) {
+                (1, _) => title.to_owned(),
                 (_, true) => report.label.clone(),
-                (_, false) => format!("{}: {what}", report.label),
+                (_, false) => format!("{}: {title}", report.label),
             };
             lines.push(Line {
                 name,
                 colour,
-                stroke: if alone { Stroke::Solid } else { stroke },
+                stroke: if is_ack_only { Stroke::Solid } else { stroke },
                 points: distribution(latency),
             });
         }
@@ -243,10 +243,10 @@ fn percentiles(reports: &[Report]) -> Chart {
 /// Returns the distribution with 1 / (1 - quantile) as x. The maximum would be at infinity, so x is
 /// capped at the sample count.
 fn distribution(latency: &Summary) -> Vec<(f64, f64)> {
-    by_odds(latency.count, &latency.distribution)
+    percentile_points(latency.count, &latency.distribution)
 }
 
-fn by_odds(count: u64, steps: &[Step]) -> Vec<(f64, f64)> {
+fn percentile_points(count: u64, steps: &[Step]) -> Vec<(f64, f64)> {
     let max = (count as f64).max(2.0);
     let steps = steps.iter();
     let mut points: Vec<_> = steps
@@ -290,12 +290,12 @@ fn latency(reports: &[Report]) -> Chart {
     ];
     let mut lines = Vec::new();
     for (number, report) in reports.iter().enumerate() {
-        for (kind, (what, stroke, of)) in kinds.into_iter().enumerate() {
+        for (kind, (title, stroke, figure)) in kinds.into_iter().enumerate() {
             let (name, colour) = match reports.len() {
-                1 => (what.to_owned(), kind),
-                _ => (format!("{}: {what}", report.label), number),
+                1 => (title.to_owned(), kind),
+                _ => (format!("{}: {title}", report.label), number),
             };
-            let points = over_time(report, of);
+            let points = over_time(report, figure);
             if !points.is_empty() {
                 lines.push(Line {
                     name,
@@ -319,32 +319,40 @@ fn latency(reports: &[Report]) -> Chart {
 
 /// Charts CPU usage over time, for comparison with latency: latency spikes are often caused by the
 /// host.
-fn processors(reports: &[Report]) -> Chart {
+fn cpu_usage(reports: &[Report]) -> Chart {
     type Share = fn(&Stretch) -> Option<f64>;
-    let broker: (&str, Stroke, Share) = ("broker", Stroke::Solid, |of| of.broker_cpu_seconds);
-    let load: (&str, Stroke, Share) = ("load", Stroke::Dashed, |of| Some(of.load_cpu_seconds));
+    let broker: (&str, Stroke, Share) = ("broker", Stroke::Solid, |interval| {
+        interval.broker_cpu_seconds
+    });
+    let load: (&str, Stroke, Share) = ("load", Stroke::Dashed, |interval| {
+        Some(interval.load_cpu_seconds)
+    });
     let others: [(&str, Stroke, Share); 2] = [
-        ("all else", Stroke::Dashed, |of| Some(of.other_cpu_seconds)),
-        ("stolen by the host", Stroke::Dotted, |of| {
-            Some(of.stolen_cpu_seconds)
+        ("all else", Stroke::Dashed, |interval| {
+            Some(interval.other_cpu_seconds)
+        }),
+        ("stolen by the host", Stroke::Dotted, |interval| {
+            Some(interval.stolen_cpu_seconds)
         }),
     ];
     let mut lines = Vec::new();
     for (number, report) in reports.iter().enumerate() {
-        let ours = match report.usage.broker {
-            Some(of) if of.embedded => vec![("broker and load", broker.1, broker.2)],
+        let benchmark_series = match report.usage.broker {
+            Some(interval) if interval.embedded => vec![("broker and load", broker.1, broker.2)],
             Some(_) => vec![broker, load],
             None => vec![load],
         };
-        for (kind, (what, stroke, of)) in ours.into_iter().chain(others).enumerate() {
+        for (kind, (title, stroke, cpu_seconds)) in
+            benchmark_series.into_iter().chain(others).enumerate()
+        {
             let (name, colour, stroke) = match reports.len() {
-                1 => (what.to_owned(), kind, Stroke::Solid),
-                _ => (format!("{}: {what}", report.label), number, stroke),
+                1 => (title.to_owned(), kind, Stroke::Solid),
+                _ => (format!("{}: {title}", report.label), number, stroke),
             };
             let series = report.usage.series.iter();
-            let points = series.filter_map(|stretch| {
-                let middle = stretch.at + stretch.seconds / 2.0;
-                Some((middle, of(stretch)? / stretch.seconds))
+            let points = series.filter_map(|sample| {
+                let middle = sample.at + sample.seconds / 2.0;
+                Some((middle, cpu_seconds(sample)? / sample.seconds))
             });
             let points: Vec<_> = points.collect();
             if points.iter().any(|&(_, cores)| cores > 0.0) {
@@ -369,10 +377,10 @@ fn processors(reports: &[Report]) -> Chart {
 }
 
 /// Returns one value per interval, placed at the interval's midpoint.
-fn over_time(report: &Report, of: impl Fn(&Point) -> Option<f64>) -> Vec<(f64, f64)> {
+fn over_time(report: &Report, figure: impl Fn(&Point) -> Option<f64>) -> Vec<(f64, f64)> {
     let points = report.series().iter();
     points
-        .filter_map(|point| Some((point.at + point.seconds / 2.0, of(point)?)))
+        .filter_map(|point| Some((point.at + point.seconds / 2.0, figure(point)?)))
         .collect()
 }
 
@@ -387,7 +395,7 @@ mod tests {
     }
 
     /// Asserts that the page has no URL, file reference or script.
-    fn refers_to_nothing(page: &str) {
+    fn assert_self_contained(page: &str) {
         for sign in [
             "http:", "https:", "//", "src=", "href=", "url(", "@import", "<script",
         ] {
@@ -398,7 +406,7 @@ mod tests {
     #[test]
     fn the_page_of_a_run_has_its_charts_and_figures() {
         let page = page(&[report("a <run>")]);
-        refers_to_nothing(&page);
+        assert_self_contained(&page);
         assert!(page.contains("<title>a &lt;run&gt;</title>"));
         assert_eq!(page.matches("<div class=\"chart\">").count(), 6);
         for part in [
@@ -421,10 +429,10 @@ mod tests {
 
     #[test]
     fn limits_are_shown_beside_the_results() {
-        let mut with = report("held against limits");
-        with.limits = Some(crate::limits::tests::reached());
-        let page = page(&[with, report("not")]);
-        refers_to_nothing(&page);
+        let mut with_limits = report("held against limits");
+        with_limits.limits = Some(crate::limits::tests::quarter_of_limit());
+        let page = page(&[with_limits, report("not")]);
+        assert_self_contained(&page);
         for part in [
             "Limits of the machine",
             "0.25 (disk.append.256KiB)",
@@ -438,7 +446,7 @@ mod tests {
     #[test]
     fn several_runs_share_the_charts() {
         let page = page(&[report("first"), report("second")]);
-        refers_to_nothing(&page);
+        assert_self_contained(&page);
         assert_eq!(page.matches("<div class=\"chart\">").count(), 5);
         assert!(page.contains("class=\"mark s1\""));
         assert!(page.contains("<th>second</th>"));

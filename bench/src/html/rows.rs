@@ -18,8 +18,10 @@ type StageFigure = fn(&millrace_latency::Summary) -> f64;
 
 /// Returns the rows with each report's results.
 pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
-    let row = |name: &str, of: &dyn Fn(&Report) -> Option<String>| {
-        let values = reports.iter().map(|report| of(report).unwrap_or_default());
+    let row = |name: &str, cell: &dyn Fn(&Report) -> Option<String>| {
+        let values = reports
+            .iter()
+            .map(|report| cell(report).unwrap_or_default());
         (name.to_owned(), values.collect::<Vec<_>>())
     };
     let mut rows = vec![
@@ -27,8 +29,12 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
         row("MB/s", &|r| Some(megabytes(r.megabytes_per_second))),
         row("records", &|r| Some(grouped(r.records as f64))),
         row("seconds", &|r| Some(format!("{:.2}", r.seconds))),
-        row("produced MB/s", &|r| both_ways(r).map(|(of, _)| of)),
-        row("consumed MB/s", &|r| both_ways(r).map(|(_, of)| of)),
+        row("produced MB/s", &|r| {
+            produced_and_consumed(r).map(|(cell, _)| cell)
+        }),
+        row("consumed MB/s", &|r| {
+            produced_and_consumed(r).map(|(_, cell)| cell)
+        }),
         row("of the binding limit", &|r| {
             let limits = r.limits.as_ref()?;
             Some(format!("{:.2} ({})", limits.ratio, limits.binding))
@@ -52,7 +58,7 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             Some(format!("{highest} records/s ({})", ramp.bound))
         }),
     ];
-    for (what, summary) in [
+    for (label, summary) in [
         (
             "ack",
             (|r| r.ack_latency.as_ref()) as fn(&Report) -> Option<&Summary>,
@@ -69,21 +75,21 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             ("p99.99", |s| s.p99_99_us),
             ("max", |s| s.max_us),
         ];
-        for (name, of) in quantiles {
-            rows.push(row(&format!("{what}, {name}"), &|r| {
-                summary(r).map(|summary| micros(of(summary)))
+        for (name, cell) in quantiles {
+            rows.push(row(&format!("{label}, {name}"), &|r| {
+                summary(r).map(|summary| micros(cell(summary)))
             }));
         }
     }
     for stage in Stage::ALL {
         let quantiles: [(&str, StageFigure); 2] = [("p50", |s| s.p50_us), ("p99", |s| s.p99_us)];
-        for (name, of) in quantiles {
+        for (name, cell) in quantiles {
             rows.push(row(
                 &format!("in the broker, {}, {name}", stage.name()),
                 &|r| {
                     let mut stages = r.broker.as_ref()?.stages.iter();
-                    let stage = stages.find(|known| known.stage == stage.name())?;
-                    Some(micros(of(&stage.latency)))
+                    let stage = stages.find(|candidate| candidate.stage == stage.name())?;
+                    Some(micros(cell(&stage.latency)))
                 },
             ));
         }
@@ -93,24 +99,26 @@ pub(crate) fn figure_rows(reports: &[Report]) -> Vec<Row> {
             r.generator_pause_us.map(micros)
         }),
         row("broker CPU-s per GB", &|r| {
-            let with = with_load(r);
+            let suffix = load_suffix(r);
             r.broker_cpu_seconds_per_gb
-                .map(|of| format!("{of:.2}{with}"))
+                .map(|cell| format!("{cell:.2}{suffix}"))
         }),
         row("broker CPU-s", &|r| {
-            let with = with_load(r);
+            let suffix = load_suffix(r);
             r.usage
                 .broker
-                .map(|of| format!("{:.2}{with}", of.cpu_seconds))
+                .map(|cell| format!("{:.2}{suffix}", cell.cpu_seconds))
         }),
         row("broker resident MiB", &|r| {
-            r.usage.broker.map(|of| mebibytes(of.resident_bytes))
+            r.usage.broker.map(|cell| mebibytes(cell.resident_bytes))
         }),
         row("broker resident MiB, peak", &|r| {
-            r.usage.broker.map(|of| mebibytes(of.peak_resident_bytes))
+            r.usage
+                .broker
+                .map(|cell| mebibytes(cell.peak_resident_bytes))
         }),
         row("load CPU-s", &|r| {
-            let embedded = r.usage.broker.is_some_and(|of| of.embedded);
+            let embedded = r.usage.broker.is_some_and(|cell| cell.embedded);
             (!embedded).then(|| format!("{:.2}", r.usage.load_cpu_seconds))
         }),
         row("all else CPU-s", &|r| {
@@ -138,10 +146,10 @@ fn megabytes(value: f64) -> String {
 }
 
 /// Returns the produce and consume throughput of a run that has both.
-fn both_ways(report: &Report) -> Option<(String, String)> {
-    let megabytes = |of: Throughput| megabytes(of.megabytes_per_second);
-    let both = report.produced.zip(report.consumed);
-    both.map(|(into, out)| (megabytes(into), megabytes(out)))
+fn produced_and_consumed(report: &Report) -> Option<(String, String)> {
+    let megabytes = |throughput: Throughput| megabytes(throughput.megabytes_per_second);
+    let throughputs = report.produced.zip(report.consumed);
+    throughputs.map(|(produced, out)| (megabytes(produced), megabytes(out)))
 }
 
 /// Returns one row per ramp step.
@@ -150,9 +158,9 @@ pub(super) fn ramp_rows(reports: &[Report]) -> Vec<Row> {
     let longest = ramps.iter().flatten().map(|ramp| ramp.steps.len()).max();
     let cell = |ramp: &Ramp, step: usize| {
         let step = ramp.steps.get(step)?;
-        let kept = if step.kept { "kept" } else { "not kept" };
+        let verdict = if step.kept { "kept" } else { "not kept" };
         let (rate, latency) = (grouped(f64::from(step.rate)), micros(step.latency_us));
-        Some(format!("{rate} records/s: {latency}, {kept}"))
+        Some(format!("{rate} records/s: {latency}, {verdict}"))
     };
     let row = |step: usize| {
         let cells = ramps.iter().map(|ramp| cell((*ramp)?, step));
@@ -163,8 +171,8 @@ pub(super) fn ramp_rows(reports: &[Report]) -> Vec<Row> {
 }
 
 /// Returns a suffix if the broker's figures include the load generator.
-fn with_load(report: &Report) -> &'static str {
-    let embedded = report.usage.broker.is_some_and(|of| of.embedded);
+fn load_suffix(report: &Report) -> &'static str {
+    let embedded = report.usage.broker.is_some_and(|broker| broker.embedded);
     if embedded { " (with load)" } else { "" }
 }
 
@@ -177,13 +185,13 @@ pub(super) fn limit_rows(reports: &[Report]) -> Vec<Row> {
         .collect();
     names.sort_unstable();
     names.dedup();
-    let reached = reports.iter().map(|report| {
+    let achieved = reports.iter().map(|report| {
         let limits = report.limits.as_ref();
-        limits.map(|of| measured_in(of.measure, of.reached))
+        limits.map(|comparison| format_measure(comparison.measure, comparison.reached))
     });
     let bound = reports.iter().map(|report| {
         let limits = report.limits.as_ref()?;
-        let limit = measured_in(limits.measure, limits.limit);
+        let limit = format_measure(limits.measure, limits.limit);
         Some(format!("{limit} ({})", limits.binding))
     });
     if names.is_empty() {
@@ -191,7 +199,7 @@ pub(super) fn limit_rows(reports: &[Report]) -> Vec<Row> {
     }
     rows.push((
         "reached".to_owned(),
-        reached.map(Option::unwrap_or_default).collect(),
+        achieved.map(Option::unwrap_or_default).collect(),
     ));
     rows.push((
         "binding limit".to_owned(),
@@ -210,7 +218,7 @@ pub(super) fn limit_rows(reports: &[Report]) -> Vec<Row> {
     rows
 }
 
-fn measured_in(measure: Measure, value: f64) -> String {
+fn format_measure(measure: Measure, value: f64) -> String {
     match measure {
         Measure::Latency => micros(value),
         Measure::Throughput => format!("{value:.1} MB/s"),
@@ -219,16 +227,16 @@ fn measured_in(measure: Measure, value: f64) -> String {
 
 fn limit_figures(item: &Item) -> String {
     let rate = item.megabytes_per_second;
-    let rate = rate.map(|rate| measured_in(Measure::Throughput, rate));
-    let latency = item.latency.map(|of| {
-        let quantiles = [of.p50_us, of.p99_us, of.p99_9_us].map(micros);
+    let rate = rate.map(|rate| format_measure(Measure::Throughput, rate));
+    let latency = item.latency.map(|summary| {
+        let quantiles = [summary.p50_us, summary.p99_us, summary.p99_9_us].map(micros);
         format!(
             "p50 {}, p99 {}, p99.9 {}",
             quantiles[0], quantiles[1], quantiles[2]
         )
     });
-    let both: Vec<String> = rate.into_iter().chain(latency).collect();
-    both.join("; ")
+    let figures: Vec<String> = rate.into_iter().chain(latency).collect();
+    figures.join("; ")
 }
 
 /// Returns the rows with each report's load options.
@@ -253,9 +261,12 @@ pub(super) fn load_rows(reports: &[Report]) -> Vec<Row> {
 }
 
 /// Returns the rows that describe each report's machine and build.
-pub(super) fn place_rows(reports: &[Report]) -> Vec<Row> {
-    let row = |name: &str, of: &dyn Fn(&Report) -> String| {
-        (name.to_owned(), reports.iter().map(of).collect::<Vec<_>>())
+pub(super) fn environment_rows(reports: &[Report]) -> Vec<Row> {
+    let row = |name: &str, cell: &dyn Fn(&Report) -> String| {
+        (
+            name.to_owned(),
+            reports.iter().map(cell).collect::<Vec<_>>(),
+        )
     };
     vec![
         row("CPU", &|r| r.place.cpu.clone()),

@@ -7,7 +7,7 @@ use millrace_latency::chart::{Axis, Chart, Line, Scale};
 use millrace_latency::display::{escape, micros, percentile};
 use millrace_latency::page::line_style;
 
-use super::{LATENCY, by_odds};
+use super::{LATENCY, percentile_points};
 use crate::report::Report;
 
 /// Chart width in SVG units; the page scales it.
@@ -20,7 +20,7 @@ const GAP: f64 = 22.0;
 /// would be indistinguishable.
 pub(super) fn percentiles(reports: &[Report]) -> Chart {
     let broker = match reports {
-        [one] => one.broker.as_ref(),
+        [report] => report.broker.as_ref(),
         _ => None,
     };
     let stages = broker.iter().flat_map(|broker| &broker.stages);
@@ -30,7 +30,7 @@ pub(super) fn percentiles(reports: &[Report]) -> Chart {
             name: stage.stage.clone(),
             colour,
             stroke,
-            points: by_odds(stage.latency.count, &stage.distribution),
+            points: percentile_points(stage.latency.count, &stage.distribution),
         }
     });
     Chart {
@@ -99,12 +99,12 @@ pub(super) fn means(reports: &[Report]) -> String {
 
 fn legend(bars: &[(&Report, Vec<Part>)], out: &mut String) {
     out.push_str("<div class=\"legend\">");
-    let mut shown: Vec<&str> = Vec::new();
+    let mut seen: Vec<&str> = Vec::new();
     for part in bars.iter().flat_map(|(_, parts)| parts) {
-        if shown.contains(&part.name.as_str()) {
+        if seen.contains(&part.name.as_str()) {
             continue;
         }
-        shown.push(&part.name);
+        seen.push(&part.name);
         let _ = write!(
             out,
             "<span><svg viewBox=\"0 0 28 10\"><rect class=\"{}\" width=\"28\" height=\"10\"/></svg>{}</span>",
@@ -120,22 +120,22 @@ fn parts(report: &Report) -> Option<Vec<Part>> {
     let mut parts = Vec::new();
     for stage in millrace_latency::Stage::PRODUCE {
         let (colour, _) = line_style(stage.name());
-        let mut known = broker.stages.iter();
-        if let Some(known) = known.find(|known| known.stage == stage.name()) {
+        let mut stages = broker.stages.iter();
+        if let Some(stages) = stages.find(|stages| stages.stage == stage.name()) {
             parts.push(Part {
-                name: known.stage.clone(),
-                us: known.latency.mean_us,
+                name: stages.stage.clone(),
+                us: stages.latency.mean_us,
                 class: format!("f{colour}"),
             });
         }
     }
-    let inside = parts
+    let broker_us = parts
         .iter()
         .map(|part| part.us)
         .reduce(|sum, us| sum + us)?;
     parts.push(Part {
         name: "in the network and the client".to_owned(),
-        us: (client.mean_us - inside).max(0.0),
+        us: (client.mean_us - broker_us).max(0.0),
         class: "rest".to_owned(),
     });
     Some(parts)

@@ -15,8 +15,8 @@ use millrace_model::{ErrorCode, Offset, PartitionId, TopicId};
 use super::connection::Connection;
 use super::security::Security;
 use super::{
-    Coordinator, FetchStream, KafkaError, ProduceAcks, ProduceSender, Retry, Subject, accepted,
-    address, produce,
+    Coordinator, CoordinatorKey, FetchStream, KafkaError, ProduceAcks, ProduceSender, Retry,
+    address, check_error_code, produce,
 };
 use crate::BenchError;
 use crate::options::{Access, AcksOption, StartFrom};
@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Discovers the cluster from a comma-separated list of brokers.
-    pub(crate) async fn reach(bootstrap: &str, access: &Access) -> Result<Self, BenchError> {
+    pub(crate) async fn discover(bootstrap: &str, access: &Access) -> Result<Self, BenchError> {
         let listed = bootstrap
             .split(',')
             .map(str::trim)
@@ -61,17 +61,17 @@ impl Cluster {
         if cluster.addresses.is_empty() {
             return Err(BenchError::Options("--kafka names no broker".to_owned()));
         }
-        let found = cluster.metadata(None).await.map_err(|error| match error {
+        let metadata = cluster.metadata(None).await.map_err(|error| match error {
             KafkaError::Closed | KafkaError::Protocol(_) => BenchError::Run(format!(
                 "{bootstrap}: {error}; check whether the listener requires --tls or --credentials"
             )),
             error => error.into(),
         })?;
-        let found = found
+        let metadata = metadata
             .brokers
             .iter()
             .map(|broker| address(&broker.host, broker.port));
-        cluster.addresses = cluster.addresses.iter().cloned().chain(found).collect();
+        cluster.addresses = cluster.addresses.iter().cloned().chain(metadata).collect();
         Ok(cluster)
     }
 
@@ -132,7 +132,7 @@ impl Cluster {
         let created = created.ok_or(KafkaError::Protocol(
             "the response does not contain the topic",
         ))?;
-        accepted(api, created.error_code, created.error_message)?;
+        check_error_code(api, created.error_code, created.error_message)?;
         Ok(created.topic_id)
     }
 
@@ -145,11 +145,15 @@ impl Cluster {
             ..DeleteTopicsRequest::default()
         };
         let mut response = connection.call(request).await?;
-        let gone = response.responses.pop();
-        let gone = gone.ok_or(KafkaError::Protocol(
+        let result = response.responses.pop();
+        let result = result.ok_or(KafkaError::Protocol(
             "the response does not contain the topic",
         ))?;
-        accepted(ApiKey::DeleteTopics, gone.error_code, gone.error_message)
+        check_error_code(
+            ApiKey::DeleteTopics,
+            result.error_code,
+            result.error_message,
+        )
     }
 
     /// Deletes a group, if it exists.
@@ -157,7 +161,7 @@ impl Cluster {
         let request = DeleteGroupsRequest {
             groups_names: vec![group.to_owned()],
         };
-        let mut coordinator = Coordinator::new(self, Subject::Group(group.to_owned()));
+        let mut coordinator = Coordinator::new(self, CoordinatorKey::Group(group.to_owned()));
         let deleted = coordinator.call(request, |response| {
             response.results.first().map_or(0, |group| group.error_code)
         });
@@ -188,9 +192,9 @@ impl Cluster {
 
     /// Returns the current leaders of a topic.
     pub(crate) async fn leaders(&self, topic: &str) -> Result<Leaders, KafkaError> {
-        let mut found = self.metadata(Some(topic)).await?;
-        let mut described = found.topics.pop().ok_or(KafkaError::NoLeader)?;
-        accepted(
+        let mut metadata = self.metadata(Some(topic)).await?;
+        let mut described = metadata.topics.pop().ok_or(KafkaError::NoLeader)?;
+        check_error_code(
             ApiKey::Metadata,
             described.error_code,
             Some(format!("topic {topic}")),
@@ -202,7 +206,7 @@ impl Cluster {
             .partitions
             .sort_by_key(|partition| partition.partition_index);
         let leaders = described.partitions.iter().map(|partition| {
-            let leader = found
+            let leader = metadata
                 .brokers
                 .iter()
                 .find(|broker| broker.node_id == partition.leader_id)?;
@@ -218,7 +222,7 @@ impl Cluster {
         loop {
             match self.list_offsets(topic, at).await {
                 Ok(offsets) => return Ok(offsets),
-                Err(error) => retry.after(error).await?,
+                Err(error) => retry.back_off(error).await?,
             }
         }
     }
@@ -230,11 +234,13 @@ impl Cluster {
             let mut connection = self
                 .connect(leader.as_ref().ok_or(KafkaError::NoLeader)?)
                 .await?;
-            let led: Vec<i32> = (0..)
+            let led_partitions: Vec<i32> = (0..)
                 .zip(&leaders)
                 .filter_map(|(partition, other)| (other == leader).then_some(partition))
                 .collect();
-            for (partition, offset) in offsets_at(&mut connection, topic, led, at).await? {
+            for (partition, offset) in
+                offsets_at(&mut connection, topic, led_partitions, at).await?
+            {
                 if let Some(slot) = offsets.get_mut(partition) {
                     *slot = Some(offset);
                 }
@@ -253,14 +259,14 @@ impl Cluster {
         partition: PartitionId,
     ) -> Result<Offset, KafkaError> {
         let mut connection = self.connect_to_leader(topic, partition).await?;
-        let found = offsets_at(
+        let leader_offsets = offsets_at(
             &mut connection,
             topic,
             vec![index(partition)],
             StartFrom::Tail,
         )
         .await?;
-        Ok(Offset(found.first().ok_or(MISSING_PARTITION)?.1))
+        Ok(Offset(leader_offsets.first().ok_or(MISSING_PARTITION)?.1))
     }
 
     /// Opens a producer for a partition.
@@ -348,11 +354,11 @@ async fn offsets_at(
     let offsets = topics
         .iter()
         .flat_map(|topic| &topic.partitions)
-        .map(|found| {
-            accepted(ApiKey::ListOffsets, found.error_code, None)?;
-            let offset = u64::try_from(found.offset)
+        .map(|partition| {
+            check_error_code(ApiKey::ListOffsets, partition.error_code, None)?;
+            let offset = u64::try_from(partition.offset)
                 .map_err(|_| KafkaError::Protocol("an offset is negative"))?;
-            Ok((found.partition_index as usize, offset))
+            Ok((partition.partition_index as usize, offset))
         });
     offsets.collect()
 }

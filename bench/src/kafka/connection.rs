@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::security::Security;
-use super::{KafkaError, accepted};
+use super::{KafkaError, check_error_code};
 
 /// The client id sent to the broker.
 const CLIENT_ID: &str = "millrace-bench";
@@ -23,7 +23,7 @@ const CLIENT_ID: &str = "millrace-bench";
 const MAX_FRAME_LEN: usize = 256 << 20;
 
 /// Buffer space reserved while the length of the next frame is unknown.
-const READ_ROOM: usize = 64 << 10;
+const READ_RESERVE_BYTES: usize = 64 << 10;
 
 /// Timeout for connecting and receiving the ApiVersions response. It is generous to allow for a
 /// broker under load.
@@ -105,17 +105,17 @@ impl Connection {
             next_correlation: 0,
         };
         let served = connection.call(ApiVersionsRequest::default()).await?;
-        accepted(api, served.error_code, None)?;
+        check_error_code(api, served.error_code, None)?;
         connection.versions = Versions::negotiate(&served, &MAX_VERSIONS);
         if let Some(login) = &security.login {
-            login.perform(&mut connection).await?;
+            login.authenticate(&mut connection).await?;
         }
         Ok(connection)
     }
 
     /// Returns the highest version of an API that both sides support.
     pub(super) fn version(&self, api: ApiKey) -> Result<i16, KafkaError> {
-        self.versions.of(api).ok_or(KafkaError::NotServed(api))
+        self.versions.of(api).ok_or(KafkaError::Unsupported(api))
     }
 
     /// Sends a request and waits for its response. No other request may be in flight.
@@ -169,8 +169,8 @@ pub(super) fn decode(
     correlation: i32,
     frame: Bytes,
 ) -> Result<Response, KafkaError> {
-    let (found, response) = decode_response(api, version, frame)?;
-    match found == correlation {
+    let (response_correlation, response) = decode_response(api, version, frame)?;
+    match response_correlation == correlation {
         true => Ok(response),
         false => Err(KafkaError::Protocol(
             "the response does not match the request",
@@ -198,14 +198,14 @@ impl Frames {
                         .ok()
                         .filter(|len| *len <= MAX_FRAME_LEN)
                         .ok_or(KafkaError::Protocol("invalid frame length"))?;
-                    let whole = len + 4;
-                    if self.buffer.len() >= whole {
+                    let frame_len = len + 4;
+                    if self.buffer.len() >= frame_len {
                         self.buffer.advance(4);
                         return Ok(self.buffer.split_to(len).freeze());
                     }
-                    self.buffer.reserve(whole - self.buffer.len());
+                    self.buffer.reserve(frame_len - self.buffer.len());
                 }
-                None => self.buffer.reserve(READ_ROOM),
+                None => self.buffer.reserve(READ_RESERVE_BYTES),
             }
             let read = stream.read_buf(&mut self.buffer).await;
             let read = read.map_err(|error| KafkaError::Connection {

@@ -3,10 +3,10 @@
 use millrace_kafka::{ApiKey, FindCoordinatorRequest};
 
 use super::connection::{Call, Connection};
-use super::{Cluster, KafkaError, Retry, accepted, address};
+use super::{Cluster, KafkaError, Retry, address, check_error_code};
 
 /// What a coordinator is responsible for.
-pub(crate) enum Subject {
+pub(crate) enum CoordinatorKey {
     /// A consumer group.
     Group(String),
     /// A transactional id.
@@ -18,12 +18,12 @@ pub(crate) enum Subject {
 /// A connection that follows a coordinator when it moves.
 pub(crate) struct Coordinator {
     cluster: Cluster,
-    subject: Subject,
+    subject: CoordinatorKey,
     connection: Option<Connection>,
 }
 
 impl Coordinator {
-    pub(crate) fn new(cluster: &Cluster, subject: Subject) -> Self {
+    pub(crate) fn new(cluster: &Cluster, subject: CoordinatorKey) -> Self {
         Self {
             cluster: cluster.clone(),
             subject,
@@ -42,7 +42,7 @@ impl Coordinator {
         loop {
             match self.attempt(request.clone(), code).await {
                 Ok(response) => return Ok(response),
-                Err(error) => retry.after(error).await?,
+                Err(error) => retry.back_off(error).await?,
             }
         }
     }
@@ -62,30 +62,30 @@ impl Coordinator {
         if code != NotCoordinator as i16 && code != CoordinatorNotAvailable as i16 {
             self.connection = Some(connection);
         }
-        accepted(R::API, code, None).map(|()| response)
+        check_error_code(R::API, code, None).map(|()| response)
     }
 
     async fn find(&mut self) -> Result<Connection, KafkaError> {
         let mut connection = self.cluster.any().await?;
         let (key, key_type) = match &self.subject {
-            Subject::Group(group) => (group.clone(), 0),
-            Subject::Transaction(id) => (id.clone(), 1),
-            Subject::ProducerId => return Ok(connection),
+            CoordinatorKey::Group(group) => (group.clone(), 0),
+            CoordinatorKey::Transaction(id) => (id.clone(), 1),
+            CoordinatorKey::ProducerId => return Ok(connection),
         };
-        let found = connection
+        let response = connection
             .call(FindCoordinatorRequest {
                 key,
                 key_type,
                 ..Default::default()
             })
             .await?;
-        accepted(
+        check_error_code(
             ApiKey::FindCoordinator,
-            found.error_code,
-            found.error_message,
+            response.error_code,
+            response.error_message,
         )?;
         self.cluster
-            .connect(&address(&found.host, found.port))
+            .connect(&address(&response.host, response.port))
             .await
     }
 }

@@ -9,7 +9,7 @@ use millrace_model::Offset;
 use millrace_model::batch::BatchHeader;
 
 use super::connection::{Connection, Frames, Rope, decode, encode, write};
-use super::{KafkaError, accepted};
+use super::{KafkaError, check_error_code};
 
 /// The default `fetch.max.wait.ms` of Kafka consumers.
 pub(crate) const MAX_WAIT_MS: i32 = 500;
@@ -128,15 +128,15 @@ impl FetchStream {
         let Response::Fetch(mut response) = response else {
             unreachable!("the response was decoded for this API")
         };
-        accepted(ApiKey::Fetch, response.error_code, None)?;
+        check_error_code(ApiKey::Fetch, response.error_code, None)?;
         let topic = response.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partitions.pop());
         let partition = partition.ok_or(KafkaError::Protocol(
             "the response does not contain the partition",
         ))?;
-        accepted(ApiKey::Fetch, partition.error_code, None)?;
+        check_error_code(ApiKey::Fetch, partition.error_code, None)?;
         let records = partition.records.into_bytes();
-        let some = !records.is_empty();
+        let has_records = !records.is_empty();
         for batch in batches(records)? {
             let next = batch.next_offset();
             // The batch that contains the fetch offset may start before it.
@@ -145,7 +145,7 @@ impl FetchStream {
                 self.ready.push_back(batch);
             }
         }
-        if some && self.ready.is_empty() {
+        if has_records && self.ready.is_empty() {
             return Err(KafkaError::Protocol(
                 "a batch is larger than the fetch size",
             ));
@@ -156,16 +156,16 @@ impl FetchStream {
 
 /// Returns the complete batches of a record set, omitting a truncated last batch.
 pub(crate) fn batches(mut records: Bytes) -> Result<Vec<FetchedBatch>, KafkaError> {
-    let mut found = Vec::new();
+    let mut parsed = Vec::new();
     while records.len() >= millrace_model::batch::BATCH_HEADER_LEN {
         let header = BatchHeader::parse(&records)?;
         if header.len > records.len() {
             break;
         }
         let bytes = records.split_to(header.len);
-        found.push(FetchedBatch { header, bytes });
+        parsed.push(FetchedBatch { header, bytes });
     }
-    Ok(found)
+    Ok(parsed)
 }
 
 #[cfg(test)]
@@ -176,9 +176,9 @@ mod tests {
     fn batch(records: u32) -> Vec<u8> {
         let mut builder = BatchBuilder::new();
         for _ in 0..records {
-            let none = std::iter::empty::<millrace_model::Header<'_>>();
+            let no_headers = std::iter::empty::<millrace_model::Header<'_>>();
             builder
-                .append(None, Some(b"value"), none, Timestamp(7))
+                .append(None, Some(b"value"), no_headers, Timestamp(7))
                 .unwrap();
         }
         builder.build(&BatchSpec::default()).unwrap()
@@ -188,14 +188,17 @@ mod tests {
     fn a_truncated_last_batch_is_skipped() {
         let mut records = batch(3);
         records.extend_from_slice(&batch(1));
-        let whole = records.len();
+        let full_len = records.len();
         records.extend_from_slice(&batch(2));
-        for end in [whole, whole + 5, records.len() - 1] {
+        for end in [full_len, full_len + 5, records.len() - 1] {
             let records = Bytes::copy_from_slice(&records[..end]);
-            let found = batches(records).unwrap();
-            let counts: Vec<u32> = found.iter().map(|of| of.header.record_count).collect();
+            let parsed = batches(records).unwrap();
+            let counts: Vec<u32> = parsed
+                .iter()
+                .map(|fetched| fetched.header.record_count)
+                .collect();
             assert_eq!(counts, [3, 1]);
-            assert_eq!(found[0].next_offset(), Offset(3));
+            assert_eq!(parsed[0].next_offset(), Offset(3));
         }
     }
 }

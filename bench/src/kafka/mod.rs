@@ -14,7 +14,7 @@ mod security;
 
 pub(crate) use cluster::{Cluster, Leaders};
 pub(crate) use connection::{Frames, Rope};
-pub(crate) use coordinator::{Coordinator, Subject};
+pub(crate) use coordinator::{Coordinator, CoordinatorKey};
 pub(crate) use fetch::{FetchStream, FetchedBatch, MAX_WAIT_MS, batches};
 pub(crate) use pipeline::pipeline;
 pub(crate) use produce::{ProduceAcks, ProduceSender, produce_request};
@@ -46,7 +46,7 @@ pub enum KafkaError {
     Closed,
     /// The broker and this client have no version of an API in common.
     #[error("the broker supports no version of {name} that this client knows", name = .0.name())]
-    NotServed(ApiKey),
+    Unsupported(ApiKey),
     /// The broker returned an error code.
     #[error("{name}: {code}{}", why.as_ref().map_or(String::new(), |why| format!(" ({why})")), name = api.name())]
     Rejected {
@@ -104,7 +104,7 @@ impl Retry {
     }
 
     /// Waits for the next attempt, or returns the error if there is none.
-    async fn after(&mut self, error: KafkaError) -> Result<(), KafkaError> {
+    async fn back_off(&mut self, error: KafkaError) -> Result<(), KafkaError> {
         if !error.is_retriable() || Instant::now() > self.deadline {
             return Err(error);
         }
@@ -122,7 +122,11 @@ pub(crate) fn address(host: &str, port: i32) -> String {
 }
 
 /// Converts a response's error code to a `Result`.
-pub(crate) fn accepted(api: ApiKey, code: i16, reason: Option<String>) -> Result<(), KafkaError> {
+pub(crate) fn check_error_code(
+    api: ApiKey,
+    code: i16,
+    reason: Option<String>,
+) -> Result<(), KafkaError> {
     match ErrorCode::from_i16(code) {
         ErrorCode::None => Ok(()),
         code => Err(KafkaError::Rejected {

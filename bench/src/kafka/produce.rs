@@ -69,9 +69,9 @@ pub(super) fn halves(
     acks: AcksOption,
 ) -> Result<(ProduceSender, ProduceAcks), KafkaError> {
     let version = connection.version(ApiKey::Produce)?;
-    let (keep, kept) = oneshot::channel();
+    let (keep, keep_receiver) = oneshot::channel();
     // The load's in-flight limit bounds the channel's length.
-    let (sent, on_their_way) = flume::unbounded();
+    let (sent, in_flight) = flume::unbounded();
     let sender = ProduceSender {
         stream: Some((connection.writer, keep)),
         address: connection.address.clone(),
@@ -84,11 +84,11 @@ pub(super) fn halves(
     };
     let acks = ProduceAcks {
         stream: connection.reader,
-        _writer: kept,
+        _writer: keep_receiver,
         address: connection.address,
         version,
         responses: Frames::default(),
-        sent: on_their_way,
+        sent: in_flight,
     };
     Ok((sender, acks))
 }
@@ -104,8 +104,8 @@ impl ProduceSender {
         let correlation = self.next_correlation;
         self.next_correlation = correlation.wrapping_add(1);
         let mut rope = encode(&Request::Produce(request), self.version, correlation)?;
-        let responded = !matches!(self.acks, AcksOption::None);
-        if let Some(sent) = self.sent.as_ref().filter(|_| responded) {
+        let expects_response = !matches!(self.acks, AcksOption::None);
+        if let Some(sent) = self.sent.as_ref().filter(|_| expects_response) {
             // If the receiving half is gone, it has failed and reports the error itself.
             let _ = sent.send(correlation);
         }

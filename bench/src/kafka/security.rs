@@ -11,8 +11,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsConnector;
 
 use super::connection::Connection;
-use super::{KafkaError, accepted};
-use crate::options::{Access, Mechanism, named};
+use super::{KafkaError, check_error_code};
+use crate::options::{Access, Mechanism, value_name};
 use crate::secret;
 
 /// The security settings of all connections to a cluster.
@@ -81,7 +81,7 @@ impl Login {
                 .ok_or("--sasl-mechanism requires --credentials")?,
         };
         let mechanism = access.sasl_mechanism.unwrap_or(Mechanism::ScramSha512);
-        let scram = match sasl::Mechanism::from_name(&named(&mechanism)) {
+        let scram = match sasl::Mechanism::from_name(&value_name(&mechanism)) {
             Some(sasl::Mechanism::Scram(hash)) => Some(hash),
             _ => None,
         };
@@ -93,18 +93,18 @@ impl Login {
     }
 
     /// Authenticates a new connection.
-    pub(super) async fn perform(&self, connection: &mut Connection) -> Result<(), KafkaError> {
+    pub(super) async fn authenticate(&self, connection: &mut Connection) -> Result<(), KafkaError> {
         let mechanism = self.0.mechanism().to_owned();
         let response = connection.call(SaslHandshakeRequest { mechanism }).await?;
         let offered = format!("the listener's mechanisms are {:?}", response.mechanisms);
-        accepted(ApiKey::SaslHandshake, response.error_code, Some(offered))?;
+        check_error_code(ApiKey::SaslHandshake, response.error_code, Some(offered))?;
         let (mut login, first) = self.0.login(&secret::nonce());
         let mut message = Some(first);
         while let Some(auth_bytes) = message.map(Into::into) {
             let response = connection
                 .call(SaslAuthenticateRequest { auth_bytes })
                 .await?;
-            accepted(
+            check_error_code(
                 ApiKey::SaslAuthenticate,
                 response.error_code,
                 response.error_message,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use io_uring::{IoUring, opcode, types};
 use tempfile::TempPath;
 
-use super::probe::REST;
+use super::probe::PAUSE;
 use super::{BlockState, Item, Probe};
 use crate::BenchError;
 use crate::measure::Latencies;
@@ -30,7 +30,7 @@ const ZEROED_LEN: u64 = 128 << 20;
 const RESERVED_LEN: u64 = 128 << 20;
 
 /// Number of reserved regions, one per append size.
-const RESERVED_FIELDS: u64 = super::AppendSize::ALL.len() as u64;
+const RESERVED_REGIONS: u64 = super::AppendSize::ALL.len() as u64;
 
 /// Size of a sequential write or read. `SEQUENTIAL_DEPTH` of them are in flight.
 const SEQUENTIAL: usize = 1 << 20;
@@ -46,8 +46,8 @@ pub(super) struct TestFile {
 impl TestFile {
     /// Creates the file in `directory`. It is removed on drop.
     pub(super) fn prepare(directory: &Path, block_state: BlockState) -> Result<Self, BenchError> {
-        let rejected = |what: &str, error: io::Error| {
-            BenchError::Limits(format!("{what} in {}: {error}", directory.display()))
+        let rejected = |action: &str, error: io::Error| {
+            BenchError::Limits(format!("{action} in {}: {error}", directory.display()))
         };
         let path = tempfile::Builder::new()
             .prefix("millrace-limits.")
@@ -60,7 +60,7 @@ impl TestFile {
                 .fill()
                 .map_err(|error| rejected("cannot write with direct I/O (O_DIRECT)", error))?,
             BlockState::Reserved => field
-                .reserve(RESERVED_LEN * RESERVED_FIELDS)
+                .reserve(RESERVED_LEN * RESERVED_REGIONS)
                 .map_err(|error| rejected("cannot reserve blocks", error))?,
         }
         Ok(field)
@@ -74,27 +74,31 @@ impl TestFile {
                     block_state, self.block_state,
                     "the append probe matches the block state of the file"
                 );
-                let (from, again) = match block_state {
+                let (from, should_wrap) = match block_state {
                     BlockState::Zeroed => (0, true),
                     BlockState::Reserved => (size as u64 * RESERVED_LEN, false),
                 };
-                let len = if again { ZEROED_LEN } else { RESERVED_LEN };
+                let len = if should_wrap {
+                    ZEROED_LEN
+                } else {
+                    RESERVED_LEN
+                };
                 self.run(&Pattern {
                     way: IoKind::Append,
-                    piece: size.bytes(),
+                    io_size: size.bytes(),
                     depth: 1,
                     from,
                     len,
-                    again,
-                    rest: Duration::ZERO,
+                    again: should_wrap,
+                    pause: Duration::ZERO,
                     time,
                 })
             }
             Probe::RestedAppend => self.run(&Pattern {
                 way: IoKind::Append,
-                piece: super::AppendSize::Kib4.bytes(),
+                io_size: super::AppendSize::Kib4.bytes(),
                 depth: 1,
-                rest: REST,
+                pause: PAUSE,
                 ..sequential(IoKind::Append, time)
             }),
             Probe::Write => self.run(&sequential(IoKind::Write, time)),
@@ -141,8 +145,8 @@ impl TestFile {
         }
     }
 
-    fn open(&self, way: IoKind) -> io::Result<File> {
-        let durable = match way {
+    fn open(&self, kind: IoKind) -> io::Result<File> {
+        let durable = match kind {
             IoKind::Append => libc::O_DSYNC,
             IoKind::Write | IoKind::Read => 0,
         };
@@ -172,14 +176,14 @@ impl TestFile {
                 let Some(done) = next else { break };
                 latencies.record(flight.complete_slot(done.user_data(), done.result(), now)?);
                 if now < deadline {
-                    if !pattern.rest.is_zero() {
-                        std::thread::sleep(pattern.rest);
+                    if !pattern.pause.is_zero() {
+                        std::thread::sleep(pattern.pause);
                     }
                     flight.submit(&mut ring, &file, done.user_data() as usize)?;
                 }
             }
         }
-        let bytes = latencies.count() * pattern.piece as u64;
+        let bytes = latencies.count() * pattern.io_size as u64;
         Ok((latencies, bytes, started_at.elapsed()))
     }
 }
@@ -194,15 +198,15 @@ pub(super) fn sync_file_system(directory: &Path) -> io::Result<()> {
     }
 }
 
-fn sequential(way: IoKind, time: Duration) -> Pattern {
+fn sequential(kind: IoKind, time: Duration) -> Pattern {
     Pattern {
-        way,
-        piece: SEQUENTIAL,
+        way: kind,
+        io_size: SEQUENTIAL,
         depth: SEQUENTIAL_DEPTH,
         from: 0,
         len: ZEROED_LEN,
         again: true,
-        rest: Duration::ZERO,
+        pause: Duration::ZERO,
         time,
     }
 }
@@ -218,14 +222,14 @@ enum IoKind {
 #[derive(Debug)]
 struct Pattern {
     way: IoKind,
-    piece: usize,
+    io_size: usize,
     depth: usize,
     from: u64,
     len: u64,
     /// Whether to wrap around at the end of the region.
     again: bool,
     /// Pause between two operations.
-    rest: Duration,
+    pause: Duration,
     time: Duration,
 }
 
@@ -241,7 +245,7 @@ impl<'a> Flight<'a> {
     fn new(pattern: &'a Pattern) -> Self {
         let mut random = fastrand::Rng::with_seed(1);
         let slots = (0..pattern.depth).map(|_| {
-            let mut bytes = AlignedBytes::zeroed(pattern.piece);
+            let mut bytes = AlignedBytes::zeroed(pattern.io_size);
             // Random data, because a device may optimize zeros or duplicate blocks.
             random.fill(bytes.as_mut_slice());
             (bytes, Instant::now())
@@ -256,22 +260,22 @@ impl<'a> Flight<'a> {
 
     /// Submits the next operation in `slot`, unless the region is exhausted.
     fn submit(&mut self, ring: &mut IoUring, file: &File, slot: usize) -> io::Result<()> {
-        let Pattern { piece, len, .. } = *self.pattern;
-        if self.next + piece as u64 > len {
+        let Pattern { io_size, len, .. } = *self.pattern;
+        if self.next + io_size as u64 > len {
             if !self.pattern.again {
                 return Ok(());
             }
             self.next = 0;
         }
         let at = self.pattern.from + self.next;
-        self.next += piece as u64;
+        self.next += io_size as u64;
         let (bytes, started) = &mut self.slots[slot];
-        let (fd, piece) = (types::Fd(file.as_raw_fd()), piece as u32);
+        let (fd, io_size) = (types::Fd(file.as_raw_fd()), io_size as u32);
         let entry = match self.pattern.way {
-            IoKind::Append | IoKind::Write => opcode::Write::new(fd, bytes.as_ptr(), piece)
+            IoKind::Append | IoKind::Write => opcode::Write::new(fd, bytes.as_ptr(), io_size)
                 .offset(at)
                 .build(),
-            IoKind::Read => opcode::Read::new(fd, bytes.as_mut_ptr(), piece)
+            IoKind::Read => opcode::Read::new(fd, bytes.as_mut_ptr(), io_size)
                 .offset(at)
                 .build(),
         };
@@ -290,7 +294,7 @@ impl<'a> Flight<'a> {
         if result < 0 {
             return Err(io::Error::from_raw_os_error(-result));
         }
-        if result as usize != self.pattern.piece {
+        if result as usize != self.pattern.io_size {
             return Err(io::Error::other(
                 "the device transferred only part of the data",
             ));

@@ -8,7 +8,7 @@ use glommio::channels::shared_channel::{self, SharedReceiver, SharedSender};
 use glommio::{Latency, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle};
 use millrace_net::{PREEMPTION_TIMER, Spinner};
 use millrace_runtime::across;
-use millrace_runtime::uring::elsewhere;
+use millrace_runtime::uring::on_glommio;
 
 use super::{Item, Probe};
 use crate::BenchError;
@@ -36,7 +36,7 @@ pub(super) fn measure(probe: Probe, time: Duration) -> Result<Item, BenchError> 
 
 /// The kind of channel between the executors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MeshBy {
+pub enum MeshChannel {
     /// flume channels, as the broker's shards use.
     Flume,
     /// glommio's shared channels.
@@ -45,7 +45,7 @@ pub enum MeshBy {
 
 /// Whether idle executors sleep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MeshRest {
+pub enum MeshIdleMode {
     /// The executors spin.
     Awake,
     /// The executors sleep in the kernel.
@@ -56,7 +56,11 @@ pub enum MeshRest {
 ///
 /// # Errors
 /// An executor fails to start.
-pub fn mesh_round_trips(by: MeshBy, rest: MeshRest, count: u64) -> Result<Duration, BenchError> {
+pub fn mesh_round_trips(
+    channel_kind: MeshChannel,
+    idle_mode: MeshIdleMode,
+    count: u64,
+) -> Result<Duration, BenchError> {
     let (sender, receiver) = flume::bounded(1);
     let done = move |calls: u64, since: Duration| {
         let done = calls == count;
@@ -65,13 +69,13 @@ pub fn mesh_round_trips(by: MeshBy, rest: MeshRest, count: u64) -> Result<Durati
         }
         done
     };
-    let spin = match rest {
-        MeshRest::Awake => AWAKE,
-        MeshRest::Asleep => Duration::ZERO,
+    let spin = match idle_mode {
+        MeshIdleMode::Awake => AWAKE,
+        MeshIdleMode::Asleep => Duration::ZERO,
     };
-    match by {
-        MeshBy::Flume => round_trips(spin, done).map(drop)?,
-        MeshBy::SharedChannels => shared_round_trips(spin, done)?,
+    match channel_kind {
+        MeshChannel::Flume => round_trips(spin, done).map(drop)?,
+        MeshChannel::SharedChannels => shared_round_trips(spin, done)?,
     }
     receiver
         .try_recv()
@@ -148,8 +152,10 @@ async fn measure_calls(
     while !done(count, started_at.elapsed()) {
         spinner.active();
         let sent_at = Instant::now();
-        let (reply, responded) = flume::bounded(1);
-        if inbox.send_async(reply).await.is_err() || across(responded.recv_async()).await.is_err() {
+        let (reply, reply_receiver) = flume::bounded(1);
+        if inbox.send_async(reply).await.is_err()
+            || across(reply_receiver.recv_async()).await.is_err()
+        {
             break; // The other executor has exited. Joining it returns the error.
         }
         latencies.record(sent_at.elapsed());
@@ -190,7 +196,7 @@ async fn respond_shared(
     spinner: Spinner,
 ) {
     let (requests, responses) = (requests.connect().await, responses.connect().await);
-    while elsewhere(requests.recv()).await.is_some() {
+    while on_glommio(requests.recv()).await.is_some() {
         spinner.active();
         if responses.send(()).await.is_err() {
             break;
@@ -208,7 +214,7 @@ async fn measure_shared_calls(
     let (started_at, mut count) = (Instant::now(), 0);
     while !done(count, started_at.elapsed()) {
         spinner.active();
-        if to.send(()).await.is_err() || elsewhere(from.recv()).await.is_none() {
+        if to.send(()).await.is_err() || on_glommio(from.recv()).await.is_none() {
             break; // The other executor has exited. Joining it returns the error.
         }
         count += 1;

@@ -25,7 +25,7 @@ use crate::BenchError;
 use crate::measure::Latencies;
 use crate::usage::{BrokerProcess, Environment, Meter, Usage, file_system};
 
-pub use mesh::{MeshBy, MeshRest, mesh_round_trips};
+pub use mesh::{MeshChannel, MeshIdleMode, mesh_round_trips};
 pub use probe::{AppendSize, BlockState, Probe};
 
 /// The result of one probe.
@@ -83,7 +83,7 @@ impl Item {
 
 impl From<&Latencies> for Quantiles {
     fn from(latencies: &Latencies) -> Self {
-        let micros = |of: Duration| of.as_nanos() as f64 / 1e3;
+        let micros = |duration: Duration| duration.as_nanos() as f64 / 1e3;
         let at = |quantile| micros(latencies.quantile(quantile));
         Self {
             p50_us: at(0.5),
@@ -147,25 +147,25 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Runs every probe for `each`, using the device that holds `directory`.
+    /// Runs every probe for `probe_duration`, using the device that holds `directory`.
     ///
     /// # Errors
     /// A direct I/O file, a ring or a socket cannot be created.
-    pub async fn measure(directory: &Path, each: Duration) -> Result<Self, BenchError> {
+    pub async fn measure(directory: &Path, probe_duration: Duration) -> Result<Self, BenchError> {
         let mut gauge = Gauge::new(directory);
         let mut items = Vec::new();
         let metering = Meter::new(BrokerProcess::Unknown)?.start(Instant::now());
         for probe in Probe::all() {
-            items.push(gauge.measure(probe, each).await?);
+            items.push(gauge.measure(probe, probe_duration).await?);
         }
         let usage = metering.end().await?;
         Ok(Self {
             directory: directory.to_owned(),
             file_system: file_system(directory),
-            seconds_each: each.as_secs_f64(),
+            seconds_each: probe_duration.as_secs_f64(),
             items,
             usage,
-            place: Environment::here(),
+            place: Environment::current(),
         })
     }
 }
@@ -194,11 +194,11 @@ impl Gauge {
     ) -> Result<Item, BenchError> {
         match probe {
             Probe::Append(_, block_state) => {
-                self.on_disk(block_state, move |field| field.measure(probe, time))
+                self.measure_disk(block_state, move |field| field.measure(probe, time))
                     .await
             }
             Probe::RestedAppend | Probe::Write | Probe::Read => {
-                self.on_disk(BlockState::Zeroed, move |field| field.measure(probe, time))
+                self.measure_disk(BlockState::Zeroed, move |field| field.measure(probe, time))
                     .await
             }
             Probe::StreamUp | Probe::StreamDown | Probe::RoundTrip | Probe::RestedRoundTrip => {
@@ -217,9 +217,9 @@ impl Gauge {
     /// probes.
     pub(crate) async fn prepare(&mut self, probe: Probe) -> Result<(), BenchError> {
         match probe {
-            Probe::Append(_, block_state) => self.on_disk(block_state, |_| Ok(())).await,
+            Probe::Append(_, block_state) => self.measure_disk(block_state, |_| Ok(())).await,
             Probe::RestedAppend | Probe::Write | Probe::Read => {
-                self.on_disk(BlockState::Zeroed, |_| Ok(())).await
+                self.measure_disk(BlockState::Zeroed, |_| Ok(())).await
             }
             _ => Ok(()),
         }
@@ -232,16 +232,16 @@ impl Gauge {
         blocking(move || Ok(disk::sync_file_system(&directory)?)).await
     }
 
-    async fn on_disk<T: Send + 'static>(
+    async fn measure_disk<T: Send + 'static>(
         &mut self,
         block_state: BlockState,
         work: impl FnOnce(&mut disk::TestFile) -> Result<T, BenchError> + Send + 'static,
     ) -> Result<T, BenchError> {
-        let held = match block_state {
+        let slot = match block_state {
             BlockState::Zeroed => &mut self.zeroed,
             BlockState::Reserved => &mut self.reserved,
         };
-        let (field, directory) = (held.take(), self.directory.clone());
+        let (field, directory) = (slot.take(), self.directory.clone());
         let (field, done) = blocking(move || {
             let mut field = match field {
                 Some(field) => field,
@@ -251,7 +251,7 @@ impl Gauge {
             Ok((field, done))
         })
         .await?;
-        *held = Some(field);
+        *slot = Some(field);
         Ok(done)
     }
 }
@@ -270,7 +270,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// Returns the result of a run that reached a quarter of the device's limit.
-    pub(crate) fn reached() -> Reached {
+    pub(crate) fn quarter_of_limit() -> Reached {
         let append = Item {
             name: "disk.append.256KiB".to_owned(),
             count: 10,
@@ -309,7 +309,7 @@ pub(crate) mod tests {
                 Item::rate(Probe::StreamUp, 3, 2_000_000, Duration::from_secs(2)),
             ],
             usage: Usage::default(),
-            place: Environment::here(),
+            place: Environment::current(),
         };
         let json = serde_json::to_value(&limits).unwrap();
         assert_eq!(json["items"][0]["name"], "disk.append.4KiB");
@@ -333,7 +333,7 @@ pub(crate) mod tests {
             seconds_each: 0.5,
             items: vec![item(BlockState::Zeroed), item(BlockState::Reserved)],
             usage: Usage::default(),
-            place: Environment::here(),
+            place: Environment::current(),
         };
         let table = limits.to_string();
         let row = table.lines().find(|line| line.contains("disk.append.4KiB"));
@@ -360,14 +360,14 @@ pub(crate) mod tests {
                 "{item:?}"
             );
         }
-        let left = std::fs::read_dir(directory.path()).unwrap().count();
-        assert_eq!(left, 0, "files were left behind");
+        let remaining_files = std::fs::read_dir(directory.path()).unwrap().count();
+        assert_eq!(remaining_files, 0, "files were left behind");
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_missing_directory_is_reported() {
-        let nowhere = Path::new("/nowhere/at/all");
-        let error = Limits::measure(nowhere, Duration::from_millis(1)).await;
+        let missing_path = Path::new("/nowhere/at/all");
+        let error = Limits::measure(missing_path, Duration::from_millis(1)).await;
         let error = error.unwrap_err().to_string();
         assert!(error.contains("/nowhere/at/all"), "{error}");
     }

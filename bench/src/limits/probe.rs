@@ -7,7 +7,7 @@ use std::time::Duration;
 pub enum Probe {
     /// Durable writes, one at a time.
     Append(AppendSize, BlockState),
-    /// Durable 4 KiB writes to zeroed blocks, with a pause of [`REST`] between them. Models one
+    /// Durable 4 KiB writes to zeroed blocks, with a pause of [`PAUSE`] between them. Models one
     /// batch at a time, where the device goes idle between writes.
     RestedAppend,
     /// Sequential writes of 1 MiB, several in flight, not made durable.
@@ -20,7 +20,7 @@ pub enum Probe {
     StreamDown,
     /// A 1 KiB round trip between client and shard, on a long-lived stream.
     RoundTrip,
-    /// The same round trip, with a pause of [`REST`] after each.
+    /// The same round trip, with a pause of [`PAUSE`] after each.
     RestedRoundTrip,
     /// Throughput of one TCP connection between two threads.
     TcpStream,
@@ -167,7 +167,7 @@ impl Probe {
 /// The pause between operations in the rested probes. It approximates how long each side is idle
 /// when small durable batches are sent one at a time. An idle device or core takes longer to
 /// resume.
-pub(super) const REST: Duration = Duration::from_micros(200);
+pub(super) const PAUSE: Duration = Duration::from_micros(200);
 
 /// Name suffix of probes that append to reserved blocks.
 pub(super) const RESERVED: &str = ".reserved";
@@ -179,10 +179,10 @@ mod tests {
     #[test]
     fn probe_names_are_unique() {
         let mut names: Vec<String> = Probe::all().into_iter().map(Probe::name).collect();
-        let all = names.len();
+        let total = names.len();
         names.sort();
         names.dedup();
-        assert_eq!(names.len(), all);
+        assert_eq!(names.len(), total);
     }
 
     #[test]

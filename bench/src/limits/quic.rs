@@ -19,16 +19,16 @@ use millrace_net::{
 use millrace_runtime::{Class, Kind, Running, Start, spawn};
 use quinn::Connection;
 
-use super::probe::REST;
+use super::probe::PAUSE;
 use super::{Item, Probe};
 use crate::BenchError;
 use crate::measure::Latencies;
 
 /// Bytes of a round trip, each way.
-const MESSAGE: usize = 1024;
+const MESSAGE_LEN: usize = 1024;
 
 /// Bytes per stream write, the size of a large batch.
-const CHUNK: usize = 256 << 10;
+const CHUNK_LEN: usize = 256 << 10;
 
 /// Maximum bytes per stream read on the shard.
 const SHARD_READ: usize = 256 << 10;
@@ -46,9 +46,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 #[repr(u8)]
 enum Service {
     /// Discards all data until the client ends the stream.
-    Swallow = b's',
+    Discard = b's',
     /// Sends data for the number of nanoseconds given in the next eight bytes.
-    Pour = b'p',
+    Generate = b'p',
     /// Echoes all data.
     Echo = b'e',
 }
@@ -73,10 +73,10 @@ pub(super) async fn measure(probe: Probe, time: Duration) -> Result<Item, BenchE
         }
     });
     let item = client.await.map_err(|error| rejected(&error))?;
-    let spent = shard.spent.try_recv().ok();
+    let cpu_per_gb = shard.cpu_per_gb.try_recv().ok();
     super::blocking(move || shard.end()).await?;
     Ok(Item {
-        shard_cpu_seconds_per_gb: spent,
+        shard_cpu_seconds_per_gb: cpu_per_gb,
         ..item?
     })
 }
@@ -86,14 +86,14 @@ fn rejected(error: &dyn std::fmt::Display) -> BenchError {
 }
 
 /// The error that ended a stream early.
-type Broken = Box<dyn std::error::Error + Send + Sync>;
+type StreamError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Broken> {
+async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, StreamError> {
     let (mut send, mut receive) = connection.open_bi().await?;
-    send.write_all(&[Service::Swallow as u8]).await?;
-    let chunk = Bytes::from(vec![7; CHUNK]);
-    let warm = Instant::now() + time.mul_f64(WARM_UP);
-    while Instant::now() < warm {
+    send.write_all(&[Service::Discard as u8]).await?;
+    let chunk = Bytes::from(vec![7; CHUNK_LEN]);
+    let warm_up_end = Instant::now() + time.mul_f64(WARM_UP);
+    while Instant::now() < warm_up_end {
         send.write_all_chunks(&mut [chunk.clone()]).await?;
     }
     let (started_at, mut chunks) = (Instant::now(), 0);
@@ -104,7 +104,7 @@ async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Brok
     send.finish()?;
     receive.read_to_end(0).await?;
     // The bytes in flight at the start and at the end of the measurement cancel out.
-    let bytes = chunks * CHUNK as u64;
+    let bytes = chunks * CHUNK_LEN as u64;
     Ok(Item::rate(
         Probe::StreamUp,
         chunks,
@@ -113,14 +113,14 @@ async fn stream_up(connection: &Connection, time: Duration) -> Result<Item, Brok
     ))
 }
 
-async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, Broken> {
+async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, StreamError> {
     let (mut send, mut receive) = connection.open_bi().await?;
     let warm_up = time.mul_f64(WARM_UP);
     let nanos = u64::try_from((time + warm_up).as_nanos())?;
-    send.write_all(&[Service::Pour as u8]).await?;
+    send.write_all(&[Service::Generate as u8]).await?;
     send.write_all(&nanos.to_le_bytes()).await?;
-    let (mut started_at, warm) = (None, Instant::now() + warm_up);
-    let (mut bytes, mut count, mut last) = (0, 0, warm);
+    let (mut started_at, warm_up_end) = (None, Instant::now() + warm_up);
+    let (mut bytes, mut count, mut last) = (0, 0, warm_up_end);
     loop {
         let mut chunks = [const { Bytes::new() }; CLIENT_READ];
         let Some(read) = receive.read_chunks(&mut chunks).await? else {
@@ -130,7 +130,7 @@ async fn stream_down(connection: &Connection, time: Duration) -> Result<Item, Br
         if started_at.is_some() {
             bytes += chunks[..read].iter().map(Bytes::len).sum::<usize>();
             count += read as u64;
-        } else if last >= warm {
+        } else if last >= warm_up_end {
             started_at = Some(last);
         }
     }
@@ -142,26 +142,26 @@ async fn round_trips(
     connection: &Connection,
     probe: Probe,
     time: Duration,
-) -> Result<Item, Broken> {
+) -> Result<Item, StreamError> {
     let (mut send, mut receive) = connection.open_bi().await?;
     send.write_all(&[Service::Echo as u8]).await?;
-    let (message, mut back) = (Bytes::from(vec![7; MESSAGE]), vec![0; MESSAGE]);
+    let (message, mut echo) = (Bytes::from(vec![7; MESSAGE_LEN]), vec![0; MESSAGE_LEN]);
     let mut latencies = Latencies::default();
-    let warm = Instant::now() + time.mul_f64(WARM_UP);
-    let end = warm + time;
+    let warm_up_end = Instant::now() + time.mul_f64(WARM_UP);
+    let end = warm_up_end + time;
     loop {
         let started_at = Instant::now();
         if started_at >= end {
             return Ok(Item::latency(probe, &latencies));
         }
         send.write_chunk(message.clone()).await?;
-        receive.read_exact(&mut back).await?;
-        if started_at >= warm {
+        receive.read_exact(&mut echo).await?;
+        if started_at >= warm_up_end {
             latencies.record(started_at.elapsed());
         }
         if probe == Probe::RestedRoundTrip {
             // The runtime's timer is too coarse, and there is no other work to block.
-            std::thread::sleep(REST);
+            std::thread::sleep(PAUSE);
         }
     }
 }
@@ -172,7 +172,7 @@ struct Shard {
     address: std::net::SocketAddr,
     /// CPU seconds per GB, reported for each stream that the shard sent or discarded before it ends
     /// that stream.
-    spent: flume::Receiver<f64>,
+    cpu_per_gb: flume::Receiver<f64>,
     stop: flume::Sender<()>,
     running: Running<()>,
 }
@@ -184,9 +184,9 @@ impl Shard {
             .tempdir()?;
         let identity =
             ServerIdentity::in_data_dir(directory.path()).map_err(|error| rejected(&error))?;
-        let one = ShardCount::MIN;
-        let any = std::net::SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
-        let group = bind_group(any, one, &SocketOptions::default());
+        let shard_count = ShardCount::MIN;
+        let bind_address = std::net::SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, 0));
+        let group = bind_group(bind_address, shard_count, &SocketOptions::default());
         let group = group.map_err(|error| rejected(&error))?;
         let socket = group.sockets.into_iter().next();
         let socket = socket.expect("a group has a socket for each shard");
@@ -195,17 +195,17 @@ impl Shard {
             .map_err(|error| rejected(&error))?;
         let spin = config.config.shard_spin.0;
         let (stop, stopped) = flume::bounded(1);
-        let (sender, spent) = flume::unbounded();
-        let how = Start {
+        let (sender, cpu_per_gb) = flume::unbounded();
+        let start_options = Start {
             name: "limits".to_owned(),
             core: None,
             kind: Kind::Uring,
         };
-        let running = millrace_runtime::start(&how, move || async move {
+        let running = millrace_runtime::start(&start_options, move || async move {
             let serving = async move {
                 let endpoint = ShardEndpoint::start(EndpointOptions {
                     socket,
-                    forwarding: Forwarding::between(one).remove(0),
+                    forwarding: Forwarding::between(shard_count).remove(0),
                     identity,
                     transport: TransportLimits::broker(),
                     limits: ConnectionLimits::default(),
@@ -221,7 +221,7 @@ impl Shard {
         Ok(Self {
             directory,
             address: group.addr,
-            spent,
+            cpu_per_gb,
             stop,
             running: running.map_err(|error| rejected(&error))?,
         })
@@ -263,22 +263,22 @@ async fn stream(
     mut send: SendStream,
     mut receive: RecvStream,
     sender: &flume::Sender<f64>,
-) -> Result<(), Broken> {
+) -> Result<(), StreamError> {
     let mut service = [0];
     read_exact(&mut receive, &mut service).await?;
     match service[0] {
-        of if of == Service::Swallow as u8 => {
+        code if code == Service::Discard as u8 => {
             let (before, mut bytes) = (thread_time(), 0);
             while let Some(chunk) = receive.read_chunk(SHARD_READ, true).await? {
                 bytes += chunk.bytes.len();
             }
             sender.send(per_gb(thread_time() - before, bytes))?;
         }
-        of if of == Service::Pour as u8 => {
+        code if code == Service::Generate as u8 => {
             let mut nanos = [0; 8];
             read_exact(&mut receive, &mut nanos).await?;
             let end = Instant::now() + Duration::from_nanos(u64::from_le_bytes(nanos));
-            let chunk = Bytes::from(vec![7; CHUNK]);
+            let chunk = Bytes::from(vec![7; CHUNK_LEN]);
             let (before, mut bytes) = (thread_time(), 0);
             while Instant::now() < end {
                 send.write_all_chunks(&mut [chunk.clone()]).await?;
@@ -296,12 +296,12 @@ async fn stream(
     Ok(())
 }
 
-async fn read_exact(receive: &mut RecvStream, mut into: &mut [u8]) -> Result<(), Broken> {
-    while !into.is_empty() {
-        let chunk = receive.read_chunk(into.len(), true).await?;
+async fn read_exact(receive: &mut RecvStream, mut buffer: &mut [u8]) -> Result<(), StreamError> {
+    while !buffer.is_empty() {
+        let chunk = receive.read_chunk(buffer.len(), true).await?;
         let bytes = chunk.ok_or("the stream ended early")?.bytes;
-        into[..bytes.len()].copy_from_slice(&bytes);
-        into = &mut into[bytes.len()..];
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        buffer = &mut buffer[bytes.len()..];
     }
     Ok(())
 }

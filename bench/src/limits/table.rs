@@ -41,10 +41,10 @@ impl fmt::Display for Reached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { binding, ratio, .. } = self;
         let (limit, unit) = (self.limit, self.measure.unit());
-        let reached = self.reached;
+        let achieved = self.reached;
         writeln!(
             f,
-            "  {ratio:.2} of the binding limit: {reached:.1} of {limit:.1} {unit}, {binding}"
+            "  {ratio:.2} of the binding limit: {achieved:.1} of {limit:.1} {unit}, {binding}"
         )?;
         write_items(f, &self.items)
     }
@@ -67,15 +67,20 @@ pub(super) fn write_items(f: &mut fmt::Formatter<'_>, items: &[Item]) -> fmt::Re
     let reserved = |name: &str| {
         items
             .iter()
-            .find(|of| of.name == format!("{name}{RESERVED}"))
+            .find(|candidate| candidate.name == format!("{name}{RESERVED}"))
     };
-    let beside = items.iter().any(|of| of.name.ends_with(RESERVED));
+    let has_reserved = items
+        .iter()
+        .any(|candidate| candidate.name.ends_with(RESERVED));
     write!(f, "  {:<28}{HEADING}", "")?;
-    if beside {
+    if has_reserved {
         write!(f, "   into reserved blocks: {HEADING}")?;
     }
     writeln!(f)?;
-    for item in items.iter().filter(|of| !of.name.ends_with(RESERVED)) {
+    for item in items
+        .iter()
+        .filter(|candidate| !candidate.name.ends_with(RESERVED))
+    {
         write!(f, "  {:<28}{}", item.name, figures(item))?;
         if let Some(reserved) = reserved(&item.name) {
             write!(f, "                          {}", figures(reserved))?;
@@ -89,16 +94,18 @@ const HEADING: &str = "     MB/s   p50 us   p99 us p99.9 us";
 
 fn figures(item: &Item) -> String {
     let rate = item.megabytes_per_second;
-    let rate = rate.map_or_else(String::new, |of| format!("{of:.1}"));
-    let latency = |of: fn(&super::Quantiles) -> f64| {
-        let latency = item.latency.as_ref().map(of);
+    let rate = rate.map_or_else(String::new, |value| format!("{value:.1}"));
+    let latency = |value: fn(&super::Quantiles) -> f64| {
+        let latency = item.latency.as_ref().map(value);
         latency.map_or_else(String::new, |us| format!("{us:.1}"))
     };
-    let (p50, p99) = (latency(|of| of.p50_us), latency(|of| of.p99_us));
-    let p99_9 = latency(|of| of.p99_9_us);
+    let (p50, p99) = (latency(|value| value.p50_us), latency(|value| value.p99_us));
+    let p99_9 = latency(|value| value.p99_9_us);
     let shard = item
         .shard_cpu_seconds_per_gb
-        .map_or_else(String::new, |of| format!("  {of:.2} CPU-s/GB in the shard"));
+        .map_or_else(String::new, |value| {
+            format!("  {value:.2} CPU-s/GB in the shard")
+        });
     let line = format!("{rate:>9}{p50:>9}{p99:>9}{p99_9:>9}{shard}");
     line.trim_end().to_owned()
 }

@@ -22,10 +22,10 @@ impl TransactionsOptions {
         if load.repeat.is_some() {
             return Err("transactions has no --repeat: use --pairs".to_owned());
         }
-        let shaped = load.is_open_loop() || load.count.is_some();
+        let has_rate_or_count = load.is_open_loop() || load.count.is_some();
         let reported = load.hgrm.is_some() || load.html.is_some() || load.limits.limits;
         let is_one = load.producers.get() == 1 && load.topics.get() == 1 && load.batch.is_none();
-        match shaped || reported || !is_one || load.kafka.is_some() || load.acks != AcksOption::All
+        match has_rate_or_count || reported || !is_one || load.kafka.is_some() || load.acks != AcksOption::All
         {
             true => Err(
                 "transactions measures one native producer at full speed: remove --kafka, --rate, --ramp, --count, --topics, \
@@ -89,8 +89,8 @@ impl QueueLoad {
             ),
             (self.records() > MAX_RECORDS, "more than 2^30 records"),
         ];
-        match unsupported.into_iter().find(|(is_given, _)| *is_given) {
-            Some((_, what)) => Err(format!("queue does not support {what}")),
+        match unsupported.into_iter().find(|(is_set, _)| *is_set) {
+            Some((_, option)) => Err(format!("queue does not support {option}")),
             None => Load {
                 consumers: None,
                 ..load.clone()
@@ -116,12 +116,12 @@ impl Load {
     /// A message that names the invalid options and suggests a fix.
     pub fn check(&self, kind: Kind) -> Result<(), String> {
         let rejected = self
-            .sizes()
+            .size_checks()
             .into_iter()
-            .chain(self.clients(kind))
-            .chain(self.time(kind))
+            .chain(self.client_checks(kind))
+            .chain(self.time_checks(kind))
             .chain(
-                self.application(kind)
+                self.application_checks(kind)
                     .into_iter()
                     .filter(|_| self.application.is_used()),
             )
@@ -132,8 +132,8 @@ impl Load {
         }
     }
 
-    fn sizes(&self) -> [OptionCheck; 6] {
-        let one = self.batch_records() == 1 && !self.application.is_used();
+    fn size_checks(&self) -> [OptionCheck; 6] {
+        let is_single_record = self.batch_records() == 1 && !self.application.is_used();
         let too_small = |bytes| bytes < self.record_size.to as u64;
         [
             (
@@ -148,12 +148,12 @@ impl Load {
                 "--batch-bytes is less than the largest record of --size: no batch could hold it",
             ),
             (
-                self.linger.is_some() && one,
+                self.linger.is_some() && is_single_record,
                 "--linger has no effect with one record per batch: also set --batch or \
                  --batch-bytes",
             ),
             (
-                self.places() > MAX_PLACES,
+                self.places() > MAX_TOTAL_PARTITIONS,
                 "--topics times --partitions is more than 2,000,000 partitions",
             ),
             (
@@ -170,7 +170,7 @@ impl Load {
         ]
     }
 
-    fn clients(&self, kind: Kind) -> [OptionCheck; 15] {
+    fn client_checks(&self, kind: Kind) -> [OptionCheck; 15] {
         let consumes = kind != Kind::Produce;
         let filled = self.filled(kind);
         let kafka = self.kafka.is_some();
@@ -243,37 +243,39 @@ impl Load {
         ]
     }
 
-    fn time(&self, kind: Kind) -> [OptionCheck; 8] {
+    fn time_checks(&self, kind: Kind) -> [OptionCheck; 8] {
         let reads = kind == Kind::Consume;
-        let reads_back = reads && self.start(kind) == StartFrom::Beginning;
-        let nothing = |of: Option<std::time::Duration>| of.is_some_and(|of| of.is_zero());
-        let paced = self.is_open_loop() || self.application.is_used();
+        let reads_from_beginning = reads && self.start(kind) == StartFrom::Beginning;
+        let is_zero = |duration: Option<std::time::Duration>| {
+            duration.is_some_and(|duration| duration.is_zero())
+        };
+        let is_paced = self.is_open_loop() || self.application.is_used();
         [
             (
-                self.linger.is_some() && !paced && !reads_back,
+                self.linger.is_some() && !is_paced && !reads_from_beginning,
                 "--linger waits for records that are due later, but without --rate all records are \
                  due immediately: also set --rate",
             ),
             (
-                nothing(self.duration),
+                is_zero(self.duration),
                 "--duration 0 measures nothing: set a duration or --count",
             ),
             (
-                reads_back && (self.rate.is_some() || self.linger.is_some()),
+                reads_from_beginning && (self.rate.is_some() || self.linger.is_some()),
                 "consume --from beginning reads as fast as it can: --rate is for producers; try \
                  --from tail",
             ),
             (
-                reads_back && self.duration.is_some(),
+                reads_from_beginning && self.duration.is_some(),
                 "consume --from beginning takes as long as it takes to read --fill bytes or \
                  --count records: remove --duration",
             ),
             (
-                reads_back && self.warm_up.is_some(),
+                reads_from_beginning && self.warm_up.is_some(),
                 "consume --from beginning reads the existing records once: remove --warm-up",
             ),
             (
-                reads && !reads_back && self.count.is_some(),
+                reads && !reads_from_beginning && self.count.is_some(),
                 "consume --from tail runs for a fixed time: use --duration instead of --count",
             ),
             (
@@ -287,7 +289,7 @@ impl Load {
         ]
     }
 
-    fn application(&self, kind: Kind) -> [OptionCheck; 14] {
+    fn application_checks(&self, kind: Kind) -> [OptionCheck; 14] {
         let options = &self.application;
         let topics = options.topic.len().max(self.topics.get() as usize);
         let reads = kind == Kind::Consume;
@@ -385,7 +387,7 @@ impl Load {
 }
 
 /// Maximum total partitions. It exceeds what a cluster can serve and only catches typos.
-pub(crate) const MAX_PLACES: usize = 2_000_000;
+pub(crate) const MAX_TOTAL_PARTITIONS: usize = 2_000_000;
 
 /// Maximum consumers of one process.
 const MAX_CONSUMERS: usize = 100_000;
@@ -400,8 +402,8 @@ mod tests {
     use clap::Parser;
 
     fn parsed(line: &str) -> Result<(Kind, Load), String> {
-        let words = std::iter::once("millrace-bench").chain(line.split_ascii_whitespace());
-        let options = Options::try_parse_from(words).map_err(|error| error.to_string())?;
+        let arguments = std::iter::once("millrace-bench").chain(line.split_ascii_whitespace());
+        let options = Options::try_parse_from(arguments).map_err(|error| error.to_string())?;
         Ok(match options.mode {
             Mode::Produce(load) => (Kind::Produce, load),
             Mode::Consume(load) => (Kind::Consume, load),
@@ -428,9 +430,9 @@ mod tests {
     /// An environment variable set for another command must not cause a conflict.
     #[test]
     fn embedded_broker_options_override_the_environment() {
-        let named = "--broker-of-the-environment 127.0.0.1:9";
+        let environment_flag = "--broker-of-the-environment 127.0.0.1:9";
         let running = |line: &str| {
-            let (_, load) = parsed(&format!("produce {named} {line}")).expect(line);
+            let (_, load) = parsed(&format!("produce {environment_flag} {line}")).expect(line);
             load.running_broker().map(|broker| broker.0[0].port())
         };
         assert_eq!(running(""), Some(9));
@@ -469,7 +471,7 @@ mod tests {
 
     #[test]
     fn conflicting_options_are_rejected_by_name() {
-        for (line, word) in [
+        for (line, expected) in [
             ("produce --consumers 2", "--consumers"),
             ("produce --fetch 1MiB", "--fetch"),
             ("consume --fetch 1MiB", "--kafka"),
@@ -517,7 +519,7 @@ mod tests {
             ("produce --embedded --broker 127.0.0.1:1", "--broker"),
         ] {
             let rejected = checked(line).expect_err(line);
-            assert!(rejected.contains(word), "{line}: {rejected}");
+            assert!(rejected.contains(expected), "{line}: {rejected}");
         }
     }
 }

@@ -67,7 +67,7 @@ pub enum Connections {
     /// A fixed number, shared by all clients.
     Shared(usize),
     /// One connection per client.
-    Each,
+    PerClient,
 }
 
 impl FromStr for Connections {
@@ -75,7 +75,7 @@ impl FromStr for Connections {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match (text, text.parse()) {
-            ("each", _) => Ok(Self::Each),
+            ("each", _) => Ok(Self::PerClient),
             (_, Ok(number)) if number > 0 => Ok(Self::Shared(number)),
             _ => Err("expected `each` or a positive number".to_owned()),
         }
@@ -86,7 +86,7 @@ impl fmt::Display for Connections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Shared(number) => write!(f, "{number}"),
-            Self::Each => f.write_str("each"),
+            Self::PerClient => f.write_str("each"),
         }
     }
 }
@@ -289,7 +289,7 @@ pub(super) fn broker(text: &str) -> Result<Brokers, String> {
     let (mut addresses, mut failure) = (Vec::new(), format!("{text:?} has no address"));
     for entry in text.split(',') {
         match entry.trim().to_socket_addrs() {
-            Ok(found) => addresses.extend(found.take(1)),
+            Ok(resolved) => addresses.extend(resolved.take(1)),
             Err(error) => failure = format!("{entry:?} is not a valid host:port: {error}"),
         }
     }
@@ -393,28 +393,28 @@ mod tests {
         let range = |from, to| Ok(SizeRange { from, to });
         assert_eq!("100..2KiB".parse(), range(100, 2048));
         assert_eq!("1KiB".parse(), range(1024, 1024));
-        for wrong in ["0", "2..1", "0..5", "..", "1..", "a", "1..2..3"] {
-            assert!(wrong.parse::<SizeRange>().is_err(), "{wrong}");
+        for invalid in ["0", "2..1", "0..5", "..", "1..", "a", "1..2..3"] {
+            assert!(invalid.parse::<SizeRange>().is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn printed_values_parse_back() {
-        let again = |text: &str| text.parse::<Payload>().map(|of| of.to_string());
+        let round_trip = |text: &str| text.parse::<Payload>().map(|value| value.to_string());
         for text in ["random", "text", "file:/tmp/a=b"] {
-            assert_eq!(again(text).as_deref(), Ok(text));
+            assert_eq!(round_trip(text).as_deref(), Ok(text));
         }
-        assert!(again("file:").is_err() && again("words").is_err());
-        let again = |text: &str| text.parse::<Connections>().map(|of| of.to_string());
-        assert_eq!(again("each").as_deref(), Ok("each"));
-        assert_eq!(again("10").as_deref(), Ok("10"));
-        assert!(again("0").is_err() && again("all").is_err());
-        let again = |text: &str| text.parse::<Bound>().map(|of| of.to_string());
-        assert_eq!(again("p99.9=10ms").as_deref(), Ok("p99.9=10ms"));
-        for wrong in [
+        assert!(round_trip("file:").is_err() && round_trip("words").is_err());
+        let round_trip = |text: &str| text.parse::<Connections>().map(|value| value.to_string());
+        assert_eq!(round_trip("each").as_deref(), Ok("each"));
+        assert_eq!(round_trip("10").as_deref(), Ok("10"));
+        assert!(round_trip("0").is_err() && round_trip("all").is_err());
+        let round_trip = |text: &str| text.parse::<Bound>().map(|value| value.to_string());
+        assert_eq!(round_trip("p99.9=10ms").as_deref(), Ok("p99.9=10ms"));
+        for invalid in [
             "p99", "10ms", "p101=1s", "p=1s", "99=1s", "p99=0", "p99=-1s",
         ] {
-            assert!(again(wrong).is_err(), "{wrong}");
+            assert!(round_trip(invalid).is_err(), "{invalid}");
         }
     }
 

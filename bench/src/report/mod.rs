@@ -161,8 +161,8 @@ impl Throughput {
 }
 
 /// Returns a rate per second, or 0 if no time has passed.
-fn per(what: f64, seconds: f64) -> f64 {
-    if seconds > 0.0 { what / seconds } else { 0.0 }
+fn per(amount: f64, seconds: f64) -> f64 {
+    if seconds > 0.0 { amount / seconds } else { 0.0 }
 }
 
 impl Report {
@@ -179,13 +179,13 @@ impl Report {
             broker_settings,
         } = measured;
         let seconds = wall.as_secs_f64();
-        let counted = match mode {
+        let track = match mode {
             Kind::Produce | Kind::E2e | Kind::Mixed => &results.acked,
             Kind::Consume => &results.delivered,
         };
         let summary = |latencies: &Latencies| (latencies.count() > 0).then(|| latencies.into());
-        let paced = mode != Kind::Consume || load.start(mode) == StartFrom::Tail;
-        let target_rate = load.rate().filter(|_| paced).map(Into::into);
+        let is_paced = mode != Kind::Consume || load.start(mode) == StartFrom::Tail;
+        let target_rate = load.rate().filter(|_| is_paced).map(Into::into);
         // A run that ends by count, or early, uses its elapsed time as the window.
         let window = match load.count {
             Some(_) => seconds,
@@ -195,11 +195,11 @@ impl Report {
             .as_ref()
             .map_or(window, |activity| activity.window_seconds);
         let achieved = match mode {
-            Kind::Consume => per(counted.records as f64, seconds),
+            Kind::Consume => per(track.records as f64, seconds),
             _ => per(results.acked.arrived as f64, window),
         };
         let achieved = target_rate.map(|_: u32| achieved);
-        let gigabytes = counted.bytes as f64 / 1e9;
+        let gigabytes = track.bytes as f64 / 1e9;
         let per_gigabyte = |broker: crate::usage::BrokerUsage| broker.cpu_seconds / gigabytes;
         let described = load.describe();
         Self {
@@ -217,10 +217,10 @@ impl Report {
             target_rate,
             achieved_rate: achieved,
             seconds,
-            records: counted.records,
-            bytes: counted.bytes,
-            records_per_second: per(counted.records as f64, seconds),
-            megabytes_per_second: per(counted.bytes as f64 / 1e6, seconds),
+            records: track.records,
+            bytes: track.bytes,
+            records_per_second: per(track.records as f64, seconds),
+            megabytes_per_second: per(track.bytes as f64 / 1e6, seconds),
             ack_latency: summary(&results.acked.latencies),
             end_to_end_latency: summary(&results.delivered.latencies),
             send_delay: summary(&results.send_delay),
@@ -241,12 +241,14 @@ impl Report {
             ack_series: points(&results.acked.series, *wall),
             delivered_series: points(&results.delivered.series, *wall),
             usage: usage.clone(),
-            broker_cpu_seconds_per_gb: usage.broker.filter(|_| counted.bytes > 0).map(per_gigabyte),
+            broker_cpu_seconds_per_gb: usage.broker.filter(|_| track.bytes > 0).map(per_gigabyte),
             broker: stages.as_ref().map(Breakdown::from),
             broker_settings: broker_settings.clone(),
             load: described,
-            place: Environment::here(),
-            file_system: load.own_directory().and_then(|of| file_system(&of)),
+            place: Environment::current(),
+            file_system: load
+                .own_directory()
+                .and_then(|directory| file_system(&directory)),
             made_at: SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |time| time.as_secs()),

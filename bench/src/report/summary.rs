@@ -90,10 +90,14 @@ pub(super) fn points(series: &Series, wall: Duration) -> Vec<Point> {
     let buckets = series.buckets().iter().enumerate();
     let points = buckets.map(|(index, bucket)| {
         let at = index as f64 * width;
-        let rest = wall.as_secs_f64() - at;
+        let remaining = wall.as_secs_f64() - at;
         Point {
             at,
-            seconds: if rest > 0.0 { rest.min(width) } else { width },
+            seconds: if remaining > 0.0 {
+                remaining.min(width)
+            } else {
+                width
+            },
             records: bucket.records,
             bytes: bucket.bytes,
             p50_us: bucket.quantile(0.5).map(as_micros),

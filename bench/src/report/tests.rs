@@ -113,9 +113,9 @@ fn the_distribution_is_complete_and_monotonic() {
 fn a_report_round_trips_through_json() {
     let report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
     let json = serde_json::to_string(&report).expect("a report is JSON");
-    let again: Report = serde_json::from_str(&json).expect("and back");
-    assert_eq!(again.to_string(), report.to_string());
-    assert_eq!(again.ack_series, report.ack_series);
+    let parsed: Report = serde_json::from_str(&json).expect("and back");
+    assert_eq!(parsed.to_string(), report.to_string());
+    assert_eq!(parsed.ack_series, report.ack_series);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_paused_generator_is_distinguished_from_a_slow_broker() {
     let caveat = |measured: &Measured| {
         Report::new(Kind::Produce, &load(&["produce"]), measured).delay_caveat()
     };
-    measured.tally.acked.overdue(second, second, 1_000);
+    measured.tally.acked.record_overdue(second, second, 1_000);
     assert_eq!(caveat(&measured), None);
     measured.tally.send_delay.record(second);
     assert!(caveat(&measured).unwrap().contains("SENT LATE"));

@@ -28,14 +28,14 @@ impl fmt::Display for Report {
             byte_rate(self.megabytes_per_second),
             self.records
         )?;
-        self.write_both_ways(f)?;
-        for (what, summary) in [
+        self.write_produced_and_consumed(f)?;
+        for (label, summary) in [
             ("ack", &self.ack_latency),
             ("end to end", &self.end_to_end_latency),
             ("send delay", &self.send_delay),
         ] {
             if let Some(summary) = summary {
-                write!(f, "  {what:<11}{summary}")?;
+                write!(f, "  {label:<11}{summary}")?;
             }
         }
         if let Some(activity) = &self.application {
@@ -69,20 +69,20 @@ impl fmt::Display for Report {
 
 impl Report {
     /// Writes produce and consume throughput separately if they can differ.
-    fn write_both_ways(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_produced_and_consumed(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Some(produced), Some(consumed)) = (&self.produced, &self.consumed) else {
             return Ok(());
         };
         if self.mode == Kind::E2e && produced.records == consumed.records {
             return Ok(());
         }
-        for (what, of) in [("produced", produced), ("consumed", consumed)] {
+        for (label, throughput) in [("produced", produced), ("consumed", consumed)] {
             writeln!(
                 f,
-                "  {what}: {:.0} records/s, {} ({} records)",
-                of.records_per_second,
-                byte_rate(of.megabytes_per_second),
-                of.records
+                "  {label}: {:.0} records/s, {} ({} records)",
+                throughput.records_per_second,
+                byte_rate(throughput.megabytes_per_second),
+                throughput.records
             )?;
         }
         Ok(())
@@ -111,12 +111,12 @@ fn write_usage(
     per_gigabyte: Option<f64>,
 ) -> fmt::Result {
     if let Some(broker) = &usage.broker {
-        let whose = if broker.embedded {
+        let label = if broker.embedded {
             "broker and load"
         } else {
             "broker"
         };
-        write!(f, "  {whose}: {:.2} CPU-s", broker.cpu_seconds)?;
+        write!(f, "  {label}: {:.2} CPU-s", broker.cpu_seconds)?;
         if let Some(per_gigabyte) = per_gigabyte {
             write!(f, " ({per_gigabyte:.2} per GB)")?;
         }

@@ -6,7 +6,7 @@ use super::Report;
 use crate::usage::is_in_memory;
 
 /// The fraction of the requested rate that counts as reached.
-const REACHED: f64 = 0.95;
+const MIN_RATE_FRACTION: f64 = 0.95;
 
 /// Shorter delays in the load generator are ordinary scheduling, and get no warning.
 const NOTABLE_DELAY_US: f64 = 20_000.0;
@@ -16,13 +16,14 @@ impl Report {
     #[must_use]
     pub fn missed_rate(&self) -> bool {
         self.target_rate
-            .is_some_and(|rate| self.records_per_second < f64::from(rate) * REACHED)
+            .is_some_and(|rate| self.records_per_second < f64::from(rate) * MIN_RATE_FRACTION)
     }
 
     /// Returns the rate of all acknowledgements if the broker was overloaded, and spent a notable
     /// part of the measurement on the warm-up's records.
     pub(crate) fn overload_rate(&self) -> Option<f64> {
-        let short = self.records_per_second / REACHED..f64::from(self.target_rate?) * REACHED;
+        let short = self.records_per_second / MIN_RATE_FRACTION
+            ..f64::from(self.target_rate?) * MIN_RATE_FRACTION;
         self.achieved_rate.filter(|rate| short.contains(rate))
     }
 
@@ -53,8 +54,8 @@ impl Report {
     /// ramp, some rate met the bound.
     #[must_use]
     pub fn is_successful(&self) -> bool {
-        let kept = self.ramp.as_ref().is_none_or(|of| of.highest.is_some());
-        self.errors.is_empty() && self.lost.is_none() && !self.missed_rate() && kept
+        let has_passing_rate = self.ramp.as_ref().is_none_or(|ramp| ramp.highest.is_some());
+        self.errors.is_empty() && self.lost.is_none() && !self.missed_rate() && has_passing_rate
     }
 
     /// Returns warnings that qualify the results, one sentence each: a missed rate, a lost broker,
@@ -78,10 +79,10 @@ impl Report {
             caveats.push("the run had ERRORS, which are listed below".to_owned());
         }
         if let (true, Some(rate)) = (self.missed_rate(), self.target_rate) {
-            let reached = self.records_per_second;
-            let percent = 100.0 * reached / f64::from(rate);
+            let achieved_rate = self.records_per_second;
+            let percent = 100.0 * achieved_rate / f64::from(rate);
             caveats.push(format!(
-                "the rate of {rate} records/s was NOT reached: achieved {reached:.0} records/s, {percent:.0} %"
+                "the rate of {rate} records/s was NOT reached: achieved {achieved_rate:.0} records/s, {percent:.0} %"
             ));
         }
         if let Some(rate) = self.overload_rate() {
@@ -119,13 +120,13 @@ impl Report {
             Some(_) => "",
             None => "; their latency counts as the time that they waited",
         };
-        for (records, what, more) in [
+        for (records, description, detail) in [
             (lost.unanswered, "sent and never acknowledged", waited),
             (lost.unsent, "due and never sent", waited),
             (lost.undelivered, "not consumed by the end of the run", ""),
         ] {
             if records > 0 {
-                caveats.push(format!("{records} records were {what}{more}"));
+                caveats.push(format!("{records} records were {description}{detail}"));
             }
         }
         if self.file_system.as_deref().is_some_and(is_in_memory) {

@@ -52,8 +52,10 @@ impl Channel {
         side: Side,
     ) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        let own = secret::nonce();
-        stream.write_all(&[&GREETING[..], &own].concat()).await?;
+        let local_nonce = secret::nonce();
+        stream
+            .write_all(&[&GREETING[..], &local_nonce].concat())
+            .await?;
         let (mut greeting, mut other) = ([0; 16], [0; 32]);
         stream.read_exact(&mut greeting).await?;
         if greeting != *GREETING {
@@ -74,8 +76,8 @@ impl Channel {
         };
         let mut channel = Self {
             stream,
-            outgoing: direction(side == Side::Worker, &own, &other),
-            incoming: direction(side != Side::Worker, &other, &own),
+            outgoing: direction(side == Side::Worker, &local_nonce, &other),
+            incoming: direction(side != Side::Worker, &other, &local_nonce),
         };
         if side == Side::Driver {
             channel.write(&[]).await?;

@@ -35,7 +35,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long a worker continues the load without a command.
-const SILENCE: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The most connections that a worker handles at once.
 const MAX_CONNECTIONS: usize = 64;
@@ -109,7 +109,7 @@ impl Worker {
             let permit = Arc::clone(&connections).acquire_owned().await;
             let ((stream, peer), worker) = (listener.accept().await?, Arc::clone(&worker));
             tokio::spawn(async move {
-                match worker.converse(stream).await {
+                match worker.serve_driver(stream).await {
                     Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
                         eprintln!("millrace-bench: {peer}: {error}")
                     }
@@ -120,7 +120,7 @@ impl Worker {
     }
 
     /// Executes a driver's commands. The clients stop when the connection ends.
-    async fn converse(&self, stream: TcpStream) -> io::Result<()> {
+    async fn serve_driver(&self, stream: TcpStream) -> io::Result<()> {
         let mut channel = timeout(
             RESPONSE_TIMEOUT,
             Channel::open(stream, &self.secret, Side::Worker),
@@ -130,7 +130,11 @@ impl Worker {
         loop {
             let is_running = job.as_ref().is_some_and(|job| job.metering.is_some());
             let command = timeout(
-                if is_running { SILENCE } else { SETUP_TIMEOUT },
+                if is_running {
+                    COMMAND_TIMEOUT
+                } else {
+                    SETUP_TIMEOUT
+                },
                 channel.receive(),
             )
             .await??;

@@ -39,7 +39,7 @@ impl Remote {
     ) -> Result<Self, BenchError> {
         let opening =
             async { Channel::open(TcpStream::connect(address).await?, secret, Side::Driver).await };
-        let channel = within(RESPONSE_TIMEOUT, opening).await;
+        let channel = with_timeout(RESPONSE_TIMEOUT, opening).await;
         Ok(Self {
             channel: Some(
                 channel.map_err(|error| BenchError::Run(format!("worker {address}: {error}")))?,
@@ -59,7 +59,7 @@ impl Remote {
             _ => RESPONSE_TIMEOUT,
         };
         if let Some(channel) = &mut self.channel
-            && let Err(failure) = within(self.timeout, channel.send(command)).await
+            && let Err(failure) = with_timeout(self.timeout, channel.send(command)).await
         {
             self.fail(failure);
         }
@@ -67,7 +67,7 @@ impl Remote {
 
     /// Returns the response to the last command, or `None` if the worker has failed.
     pub(crate) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
-        let response = within(
+        let response = with_timeout(
             self.timeout,
             self.channel.as_mut()?.receive::<Result<T, String>>(),
         )
@@ -124,7 +124,10 @@ impl Remote {
     }
 }
 
-async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+async fn with_timeout<T>(
+    time: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> Result<T, String> {
     match timeout(time, work).await {
         Err(_) => Err(format!("no response within {time:?}")),
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {

@@ -30,7 +30,7 @@ use millrace_config::checks;
 use millrace_config::config::Config;
 use millrace_model::BrokerId;
 use millrace_shard::audit::AuditFile;
-use millrace_shard::shard::Switchboard;
+use millrace_shard::shard::ShardRegistry;
 use millrace_shard::shard::mesh::Message;
 
 use crate::reader_memory::ReaderMemory;
@@ -61,7 +61,7 @@ impl Broker {
     /// Starts a broker for `millrace dev`, whose clock any HTTP client can advance.
     pub(crate) fn start_in_dev(
         config: Config,
-        switchboard: &Arc<Switchboard>,
+        switchboard: &Arc<ShardRegistry>,
     ) -> Result<RunningBroker, StartError> {
         let broker = Self::start_with(config, Some(Arc::clone(switchboard)))?;
         switchboard.connect(&broker.inboxes);
@@ -70,7 +70,7 @@ impl Broker {
 
     fn start_with(
         config: Config,
-        dev: Option<Arc<Switchboard>>,
+        dev: Option<Arc<ShardRegistry>>,
     ) -> Result<RunningBroker, StartError> {
         end_process_on_panic_of_a_shard();
         let broker = BrokerId(config.node_id);
@@ -110,24 +110,31 @@ impl Broker {
         let mut threads = Threads::default();
         let io = checks::runtime(&config);
         if let Err(error) = threads.start(all_inputs, io, pinned.then_some(cores.as_slice())) {
-            return Err(give_up(threads, inboxes, error, &ready));
+            return Err(abort_startup(threads, inboxes, error, &ready));
         }
         for _ in 0..shards.get() {
             match ready.recv() {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => return Err(give_up(threads, inboxes, error, &ready)),
-                Err(_) => return Err(give_up(threads, inboxes, StartError::FounderFailed, &ready)),
+                Ok(Err(error)) => return Err(abort_startup(threads, inboxes, error, &ready)),
+                Err(_) => {
+                    return Err(abort_startup(
+                        threads,
+                        inboxes,
+                        StartError::FirstShardFailed,
+                        &ready,
+                    ));
+                }
             }
         }
-        let beside_shards = || {
+        let start_services = || {
             let memory =
                 ReaderMemory::start(&config, &inboxes).map_err(StartError::ReaderMemory)?;
             let renewal = Renewal::start(certificates, inboxes.clone(), Arc::clone(&trail));
             Ok((memory, renewal.map_err(StartError::CertificateWatch)?))
         };
-        let (reader_memory, renewal) = match beside_shards() {
+        let (reader_memory, renewal) = match start_services() {
             Ok(started) => started,
-            Err(error) => return Err(give_up(threads, inboxes, error, &ready)),
+            Err(error) => return Err(abort_startup(threads, inboxes, error, &ready)),
         };
         registration::log_listeners(&config, &addresses);
         let kafka = addresses
@@ -151,7 +158,7 @@ impl Broker {
 }
 
 /// Stops the shards that started and returns the error to report.
-fn give_up(
+fn abort_startup(
     threads: Threads,
     inboxes: Vec<flume::Sender<Message>>,
     error: StartError,
@@ -165,10 +172,10 @@ fn give_up(
     threads.join();
     // Report the root cause, not the errors of the shards that failed because of it.
     match error {
-        StartError::FounderFailed => {
+        StartError::FirstShardFailed => {
             let others = ready.drain().filter_map(Result::err);
-            let mut others = others.filter(|other| !matches!(other, StartError::FounderFailed));
-            others.next().unwrap_or(StartError::FounderFailed)
+            let mut others = others.filter(|other| !matches!(other, StartError::FirstShardFailed));
+            others.next().unwrap_or(StartError::FirstShardFailed)
         }
         error => error,
     }

@@ -31,7 +31,7 @@ pub(crate) fn fetch_readiness(pages: SocketAddr) -> io::Result<Readiness> {
     stream.write_all(request.as_bytes())?;
     let mut response = Vec::new();
     stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
-    understand(&String::from_utf8_lossy(&response)).ok_or_else(|| {
+    parse_response(&String::from_utf8_lossy(&response)).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             "the response is not from a broker",
@@ -39,7 +39,7 @@ pub(crate) fn fetch_readiness(pages: SocketAddr) -> io::Result<Readiness> {
     })
 }
 
-fn understand(response: &str) -> Option<Readiness> {
+fn parse_response(response: &str) -> Option<Readiness> {
     let (head, text) = response.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?;
     Some(Readiness {
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn the_http_status_determines_readiness() {
         let respond = |status: &str| {
-            understand(&format!(
+            parse_response(&format!(
                 "HTTP/1.1 {status}\r\nContent-Length: 6\r\n\r\nready\n"
             ))
         };
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn an_invalid_page_is_not_a_response() {
         for response in ["", "HTTP/1.1 200 OK\r\n", "SSH-2.0-server\r\n\r\n"] {
-            assert_eq!(understand(response), None, "{response:?}");
+            assert_eq!(parse_response(response), None, "{response:?}");
         }
     }
 }

@@ -34,7 +34,7 @@ use millrace_security::credentials::salted_password;
 use serving::Event;
 
 /// Exit code of `tune` when a host setting limits performance.
-const LACKING: u8 = 1;
+const NEEDS_TUNING: u8 = 1;
 /// Exit code of `health` when the broker is not ready.
 const UNHEALTHY: u8 = 1;
 /// Exit code for a failure while serving.
@@ -42,7 +42,7 @@ const FAILED: u8 = 1;
 /// Exit code for an invalid command line or configuration.
 const MISCONFIGURED: u8 = 2;
 /// Exit code when the host does not meet a requirement.
-const UNFIT: u8 = 3;
+const HOST_UNSUITABLE: u8 = 3;
 
 /// Runs the program. The arguments start with the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -64,7 +64,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Task::Version => return print(format!("millrace {}\n", env!("CARGO_PKG_VERSION"))),
         Task::SeccompProfile => return print(checks::SECCOMP_PROFILE),
         Task::Completions(shell) => return print(command_line::completions(*shell)),
-        Task::Manual { into } => return write_manual(into),
+        Task::Manual { output_dir } => return write_manual(output_dir),
         Task::SaltPassword {
             mechanism,
             iterations,
@@ -107,7 +107,7 @@ fn serve_test(invocation: &Invocation, options: &DevOptions) -> ExitCode {
     let (error, code) = match dev::run(invocation, options) {
         Ok(()) => return ExitCode::SUCCESS,
         Err(dev::Failure::Misconfigured(error)) => (error, MISCONFIGURED),
-        Err(dev::Failure::Unfit(error)) => (error, UNFIT),
+        Err(dev::Failure::Unfit(error)) => (error, HOST_UNSUITABLE),
     };
     dev::print_json(&DevError { error: &error });
     report_error(&error, code)
@@ -123,11 +123,11 @@ fn salt_password(mechanism: ScramMechanism, iterations: NonZeroU32, salt: &str) 
     }
 }
 
-fn write_manual(into: &Path) -> ExitCode {
-    match command_line::write_manual(into) {
+fn write_manual(output_dir: &Path) -> ExitCode {
+    match command_line::write_manual(output_dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report_error(
-            &format!("cannot write to {}: {error}", into.display()),
+            &format!("cannot write to {}: {error}", output_dir.display()),
             FAILED,
         ),
     }
@@ -149,11 +149,11 @@ fn health(config: &Config) -> ExitCode {
 /// Returns the resources currently available to the process.
 fn resources() -> Resources {
     // Without an affinity mask the broker does not start, and reports why.
-    Kernel::this().resources(cores::allowed().map_or(1, |cores| cores.len()))
+    Kernel::current().resources(cores::allowed().map_or(1, |cores| cores.len()))
 }
 
 /// Fits the configuration to the resources and returns the findings of the host checks.
-fn examine(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
+fn check_host(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
     checks::raise_limits();
     let shortfall = effective.fit(resources).err();
     let mut findings = checks::evaluate(&HostInfo::gather(&effective.config), &effective.config);
@@ -163,23 +163,27 @@ fn examine(effective: &mut Effective, resources: &Resources) -> Vec<Finding> {
 }
 
 fn check(mut effective: Effective) -> ExitCode {
-    let findings = examine(&mut effective, &resources());
+    let findings = check_host(&mut effective, &resources());
     let mut text: String = findings
         .iter()
         .map(|finding| format!("{finding}\n"))
         .collect();
-    let fit = is_fit(&findings);
-    text.push_str(if fit {
+    let is_suitable = is_fit(&findings);
+    text.push_str(if is_suitable {
         "this machine can serve\n"
     } else {
         "this machine cannot serve\n"
     });
     let printed = print(text);
-    if fit { printed } else { ExitCode::from(UNFIT) }
+    if is_suitable {
+        printed
+    } else {
+        ExitCode::from(HOST_UNSUITABLE)
+    }
 }
 
 fn tune(config: &Config, as_json: bool) -> ExitCode {
-    let findings = tune::Findings::of(&tune::Host::this(), config);
+    let findings = tune::Findings::for_host(&tune::Host::local(), config);
     let printed = print(match as_json {
         true => findings.json(),
         false => findings.text(),
@@ -187,12 +191,12 @@ fn tune(config: &Config, as_json: bool) -> ExitCode {
     if findings.fit {
         printed
     } else {
-        ExitCode::from(LACKING)
+        ExitCode::from(NEEDS_TUNING)
     }
 }
 
 fn tune_files(config: &Config, root: &Path) -> ExitCode {
-    match tune::Findings::of(&tune::Host::this(), config).write_files(root) {
+    match tune::Findings::for_host(&tune::Host::local(), config).write_files(root) {
         Ok(summary) => print(summary),
         Err(error) => report_error(&error.to_string(), FAILED),
     }
@@ -211,7 +215,7 @@ fn serve(invocation: Invocation, mut effective: Effective) -> ExitCode {
     let started = prepare(&mut effective, &resources, sender.clone()).and_then(|()| {
         probe::listen(&effective.config);
         Broker::start(effective.config.clone())
-            .map_err(|error| report_error(&error.to_string(), UNFIT))
+            .map_err(|error| report_error(&error.to_string(), HOST_UNSUITABLE))
     });
     let broker = match started {
         Ok(broker) => broker,
@@ -254,12 +258,15 @@ fn prepare(
         tracing::warn!("{warning}");
     }
     let configured = effective.config.clone();
-    let findings = examine(effective, resources);
+    let findings = check_host(effective, resources);
     for finding in &findings {
         write_error(&format!("{finding}\n"));
     }
     if !is_fit(&findings) {
-        return Err(report_error("this machine cannot serve; see above", UNFIT));
+        return Err(report_error(
+            "this machine cannot serve; see above",
+            HOST_UNSUITABLE,
+        ));
     }
     log_fitted(&configured, &effective.config, resources);
     Ok(())

@@ -22,16 +22,16 @@ const CLUSTER_WIDE: [&str; 3] = [
 /// The original invocation and the configuration in effect.
 pub(crate) struct Reloader {
     invocation: Invocation,
-    in_force: Config,
+    effective: Config,
     /// The resources at startup, from which the budgets were derived.
     resources: Resources,
 }
 
 impl Reloader {
-    pub(crate) fn new(invocation: Invocation, in_force: Config, resources: Resources) -> Self {
+    pub(crate) fn new(invocation: Invocation, effective: Config, resources: Resources) -> Self {
         Self {
             invocation,
-            in_force,
+            effective,
             resources,
         }
     }
@@ -58,10 +58,10 @@ impl Reloader {
             tracing::error!(%shortfall, "SIGHUP: the configuration cannot be used; nothing was changed");
             return;
         }
-        let mut updated = self.in_force.updated(&next.config);
+        let mut updated = self.effective.updated(&next.config);
         let stored = broker.on_first_shard(|shard| std::future::ready(shard.access().setup()));
         if self
-            .in_force
+            .effective
             .is_opened_by(&updated, stored.unwrap_or_default())
         {
             tracing::error!(
@@ -75,25 +75,25 @@ impl Reloader {
         logging::configure(&next);
         // Changing how brokers authenticate each other requires a restart, and so do its files.
         let peers = |config: &Config| (config.cluster().is_some(), config.derives_peer_keys);
-        if peers(&next.config) != peers(&self.in_force) {
-            updated.tls_certificate = self.in_force.tls_certificate.clone();
-            updated.tls_key = self.in_force.tls_key.clone();
-            updated.tls_ca = self.in_force.tls_ca.clone();
+        if peers(&next.config) != peers(&self.effective) {
+            updated.tls_certificate = self.effective.tls_certificate.clone();
+            updated.tls_key = self.effective.tls_key.clone();
+            updated.tls_ca = self.effective.tls_ca.clone();
         }
         self.apply_reload(broker, updated);
-        let left = differences(&self.in_force, &next.config);
-        if !left.is_empty() {
-            let names = left.join(", ");
+        let unapplied = differences(&self.effective, &next.config);
+        if !unapplied.is_empty() {
+            let names = unapplied.join(", ");
             tracing::warn!("these changed settings take effect only after a restart: {names}");
         }
     }
 
     fn apply_reload(&mut self, broker: &RunningBroker, updated: Config) {
-        let changed = differences(&self.in_force, &updated);
+        let changed = differences(&self.effective, &updated);
         // Apply even if nothing changed, because the referenced files may have new content.
-        let outranked = broker.reconfigure(&updated);
+        let overridden = broker.reconfigure(&updated);
         broker.reopen_audit(&updated);
-        self.in_force = updated;
+        self.effective = updated;
         if changed.is_empty() {
             tracing::info!("SIGHUP: the configuration was reloaded, and no setting has changed");
             return;
@@ -104,16 +104,17 @@ impl Reloader {
             operation: "Alter",
             resource: "setting",
         };
-        broker.changed_by_signal(change_kind, &names);
+        broker.audit_signal_change(change_kind, &names);
         tracing::info!("SIGHUP: the configuration was reloaded; changed settings: {names}");
-        if self.in_force.cluster().is_some() && changed.iter().any(|it| CLUSTER_WIDE.contains(it)) {
+        if self.effective.cluster().is_some() && changed.iter().any(|it| CLUSTER_WIDE.contains(it))
+        {
             let names = CLUSTER_WIDE.join(", ");
             tracing::info!(
                 "a cluster uses the metadata quorum leader's values of {names}: change them on all brokers"
             );
         }
-        if !outranked.is_empty() {
-            let names = outranked.join(", ");
+        if !overridden.is_empty() {
+            let names = overridden.join(", ");
             tracing::warn!(
                 "these settings have no effect for now, because dynamic broker settings override the configuration: {names}"
             );

@@ -20,7 +20,7 @@ use pauses::PauseMonitor;
 const POLLS_PER_LIMIT: u32 = 4;
 
 /// Minimum polling interval, so that the watchdog does not itself cause load.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A handle to the watchdog thread. Dropping it stops the thread.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) enum StallEvent {
     /// A task has been running for this long without yielding.
     Stalled(ShardId, TaskActivity, Duration),
     /// The stalled task yielded after approximately this long.
-    WentOn(ShardId, TaskActivity, Duration),
+    Resumed(ShardId, TaskActivity, Duration),
 }
 
 /// A shard's state from earlier polls.
@@ -55,28 +55,29 @@ impl Watchdog {
         mut notify: impl FnMut(StallEvent) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (stop, stopped) = flume::bounded::<()>(0);
-        let pause = (bound / POLLS_PER_LIMIT).max(SHORTEST_PAUSE);
+        let pause = (bound / POLLS_PER_LIMIT).max(MIN_POLL_INTERVAL);
         for task_watch in &task_watches {
             task_watch.pauses().has_watchdog = true;
         }
         let watch = move || {
             let mut monitor = PauseMonitor::new(&task_watches, pause);
             let mut due = Instant::now() + pause;
-            let mut known: Vec<Option<ShardState>> = vec![None; task_watches.len()];
+            let mut states: Vec<Option<ShardState>> = vec![None; task_watches.len()];
             // Nothing is ever sent: the channel disconnects when the watchdog is dropped.
             while stopped.recv_timeout(pause) == Err(flume::RecvTimeoutError::Timeout) {
                 let now = Instant::now();
                 monitor.poll(due..now);
                 if now - due >= MIN_PAUSE {
                     // A pause of the whole process is not the running task's fault.
-                    known
+                    states
                         .iter_mut()
                         .flatten()
                         .for_each(|it| it.since += now - due);
                 }
-                for ((shard, task_watch), known) in (0..).zip(&task_watches).zip(&mut known) {
-                    if let Some(sight) = poll_shard(ShardId(shard), task_watch, known, now, bound) {
-                        notify(sight);
+                for ((shard, task_watch), states) in (0..).zip(&task_watches).zip(&mut states) {
+                    if let Some(event) = poll_shard(ShardId(shard), task_watch, states, now, bound)
+                    {
+                        notify(event);
                     }
                 }
                 due = Instant::now() + pause;
@@ -94,22 +95,22 @@ impl Watchdog {
 fn poll_shard(
     shard: ShardId,
     task_watch: &TaskWatch,
-    known: &mut Option<ShardState>,
+    state: &mut Option<ShardState>,
     now: Instant,
     bound: Duration,
 ) -> Option<StallEvent> {
     let (turn, activity) = (task_watch.turn(), task_watch.current_activity());
     let runs = turn % 2 == 1 && task_watch.turn() == turn;
-    if let Some(same) = known.as_mut().filter(|known| known.turn == turn) {
-        let lasts = now.saturating_duration_since(same.since);
-        if !runs || same.stalled.is_some() || lasts < bound {
+    if let Some(unchanged) = state.as_mut().filter(|state| state.turn == turn) {
+        let duration = now.saturating_duration_since(unchanged.since);
+        if !runs || unchanged.stalled.is_some() || duration < bound {
             return None;
         }
-        same.stalled = Some(activity);
+        unchanged.stalled = Some(activity);
         task_watch.count_stall();
-        return Some(StallEvent::Stalled(shard, activity, lasts));
+        return Some(StallEvent::Stalled(shard, activity, duration));
     }
-    let before = known.replace(ShardState {
+    let before = state.replace(ShardState {
         turn,
         since: now,
         stalled: None,
@@ -118,21 +119,21 @@ fn poll_shard(
     let lasted = now.saturating_duration_since(before.since);
     before
         .stalled
-        .map(|activity| StallEvent::WentOn(shard, activity, lasted))
+        .map(|activity| StallEvent::Resumed(shard, activity, lasted))
 }
 
 /// Logs a watchdog event.
-pub(crate) fn log(sight: StallEvent) {
+pub(crate) fn log(event: StallEvent) {
     let field = tracing::field::display;
-    match sight {
-        StallEvent::Stalled(shard, activity, lasts) => tracing::warn!(
+    match event {
+        StallEvent::Stalled(shard, activity, duration) => tracing::warn!(
             %shard,
             task = activity.work.name(),
             log = activity.log.map(field),
-            stalled_ms = lasts.as_millis(),
+            stalled_ms = duration.as_millis(),
             "a task is blocking its shard without yielding"
         ),
-        StallEvent::WentOn(shard, activity, lasted) => tracing::warn!(
+        StallEvent::Resumed(shard, activity, lasted) => tracing::warn!(
             %shard,
             task = activity.work.name(),
             log = activity.log.map(field),
@@ -167,19 +168,19 @@ mod tests {
             Arc::new(TaskWatch::default()),
             Arc::new(TaskWatch::default()),
         ];
-        let (sender, seen) = flume::unbounded();
+        let (sender, events) = flume::unbounded();
         let (noticed, notice) = flume::bounded::<()>(1);
-        let sender = move |sight| sender.send(sight).unwrap();
+        let sender = move |event| sender.send(event).unwrap();
         let _watchdog = Watchdog::start(task_watches.clone(), BOUND, sender).unwrap();
         let mut task_watches = task_watches.into_iter();
         let (idle, stalling) = (task_watches.next().unwrap(), task_watches.next().unwrap());
         let (wake, woken) = flume::bounded::<()>(0);
-        let how = Start {
+        let options = Start {
             name: "shard".to_owned(),
             core: None,
             kind: Kind::Uring,
         };
-        let sleeper = millrace_runtime::start(&how, || async move {
+        let sleeper = millrace_runtime::start(&options, || async move {
             task_watch::install(idle);
             named(
                 Work::Foreground,
@@ -187,27 +188,27 @@ mod tests {
             )
             .await;
         });
-        let counted = Arc::clone(&stalling);
-        let staller = millrace_runtime::start(&how, || async move {
+        let stalled_watch = Arc::clone(&stalling);
+        let staller = millrace_runtime::start(&options, || async move {
             task_watch::install(stalling);
             let stall = async move { notice.recv_timeout(TIMEOUT).unwrap() };
             spawn(Class::Foreground, named(Work::RemoveLog.on(LOG), stall)).await;
         });
-        let StallEvent::Stalled(shard, activity, lasts) = seen.recv_timeout(TIMEOUT).unwrap()
+        let StallEvent::Stalled(shard, activity, duration) = events.recv_timeout(TIMEOUT).unwrap()
         else {
             panic!("it cannot go on before it has stalled");
         };
         assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
-        assert!(lasts >= BOUND);
+        assert!(duration >= BOUND);
         noticed.send(()).unwrap();
-        let StallEvent::WentOn(shard, activity, _) = seen.recv_timeout(TIMEOUT).unwrap() else {
+        let StallEvent::Resumed(shard, activity, _) = events.recv_timeout(TIMEOUT).unwrap() else {
             panic!("a stall is told once");
         };
         assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
-        assert_eq!(counted.stalls(), 1);
+        assert_eq!(stalled_watch.stalls(), 1);
         drop(wake);
         staller.unwrap().join().unwrap();
         sleeper.unwrap().join().unwrap();
-        assert!(seen.is_empty(), "one that sleeps has not stalled");
+        assert!(events.is_empty(), "one that sleeps has not stalled");
     }
 }

@@ -23,8 +23,8 @@ use millrace_replication::quorum::{
 
 use super::core::Core;
 use super::projection::Projection;
+use super::state::add_ms;
 use super::state::balancing::LoadRequest;
-use super::state::later;
 use super::state::lifecycle::OwnProposal;
 use super::state::pending_changes::{ChangeOrigin, NOW, Pending, PendingChanges, WithheldOutcome};
 use super::state::replies::{Outcome, PeerReply};
@@ -52,15 +52,15 @@ impl Core {
         now: Timestamp,
         change: MetadataChange,
         from: ChangeOrigin,
-        again: bool,
+        is_retry: bool,
     ) {
         let pending = Pending {
             change,
             from,
-            deadline: later(now, CHANGE_TIMEOUT_MS),
+            deadline: add_ms(now, CHANGE_TIMEOUT_MS),
             not_before: NOW,
             after: ProposalId::default(),
-            again,
+            again: is_retry,
         };
         if let Some(rejection) = self.rejects_all() {
             self.respond(now, pending, self.applied(), Err(rejection));
@@ -94,8 +94,8 @@ impl Core {
                 let rejection = Rejection::new(ErrorCode::InvalidRequest, error.to_string());
                 let _ = reply.try_send(Err(rejection));
             }
-            Ok(PeerRequest::Compare(theirs)) => {
-                let response = self.compare(now, from, theirs);
+            Ok(PeerRequest::Compare(peer_summary)) => {
+                let response = self.compare(now, from, peer_summary);
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
             Ok(_) if self.is_foreign_broker(from) => {
@@ -112,14 +112,17 @@ impl Core {
             }
             Ok(PeerRequest::Load) => self.balancing.load_request = Some(LoadRequest::Peer(reply)),
             Ok(PeerRequest::Introduce) => {
-                let response = PeerResponse::Introduction(self.introduction());
+                let response = PeerResponse::Introduction(self.discovery_response());
                 let _ = reply.try_send(Ok(response.to_bytes().into()));
             }
-            Ok(PeerRequest::MetadataChange { change, again }) => match check_peer(from, &change) {
+            Ok(PeerRequest::MetadataChange {
+                change,
+                again: is_retry,
+            }) => match check_peer(from, &change) {
                 Ok(()) => {
-                    self.welcome(from, &change);
+                    self.repair_membership(from, &change);
                     // The next tick handles it in one batch with the other new changes.
-                    return self.queue_change(now, change, ChangeOrigin::Peer(reply), again);
+                    return self.queue_change(now, change, ChangeOrigin::Peer(reply), is_retry);
                 }
                 Err(rejection) => respond_to_peer(&reply, self.applied(), Err(rejection)),
             },
@@ -128,23 +131,28 @@ impl Core {
                     let response = PeerResponse::Status(report);
                     let _ = reply.try_send(Ok(response.to_bytes().into()));
                 }
-                None => respond_to_peer(&reply, self.applied(), Err(self.leads_not())),
+                None => respond_to_peer(&reply, self.applied(), Err(self.not_leader_error())),
             },
         }
         self.advance_changes(now);
     }
 
     /// Handles the response to a call to another controller, or its failure.
-    pub(super) fn called(&mut self, now: Timestamp, id: u64, result: Result<Bytes, Rejection>) {
+    pub(super) fn handle_call_result(
+        &mut self,
+        now: Timestamp,
+        id: u64,
+        result: Result<Bytes, Rejection>,
+    ) {
         let result = result.and_then(|bytes| {
             let code = ErrorCode::UnknownServerError;
             PeerResponse::from_bytes(&bytes)
                 .map_err(|error| Rejection::new(code, error.to_string()))
         });
-        if let Some((to, pending)) = self.pending_changes.called.remove(&id) {
+        if let Some((to, pending)) = self.pending_changes.forwarded.remove(&id) {
             match result {
                 Ok(PeerResponse::Outcome { outcome, .. }) if is_not_controller(&outcome) => {
-                    self.misdirected(now, Some(to));
+                    self.invalidate_presumed_leader(now, Some(to));
                     self.retry(now, pending);
                 }
                 Ok(PeerResponse::Outcome { at, outcome }) => {
@@ -152,7 +160,7 @@ impl Core {
                 }
                 Ok(_) | Err(_) => {
                     tracing::debug!(%to, "the outcome of a forwarded change is unknown");
-                    self.misdirected(now, Some(to));
+                    self.invalidate_presumed_leader(now, Some(to));
                     self.retry(
                         now,
                         Pending {
@@ -313,13 +321,13 @@ impl Core {
                 level,
                 "raising the feature level, because a request exceeds the limits of earlier releases"
             );
-            self.propose_unseen(&Command::SetFeatureLevel { level });
+            self.propose_immediately(&Command::SetFeatureLevel { level });
             self.pending_changes.raise = self.pending_changes.last_proposal;
         }
     }
 
     fn propose(&mut self, pending: Pending, command: &Command) -> ProposalId {
-        let id = self.unwatched();
+        let id = self.allocate_proposal_id();
         self.pending_changes.proposed.insert(id, pending);
         let command = command.to_bytes_at(self.cluster().feature_level());
         self.pending_changes.batch.push((id, command.into()));
@@ -328,7 +336,7 @@ impl Core {
 
     /// Proposes a membership change on behalf of a waiting caller.
     pub(super) fn propose_change(&mut self, pending: Pending, change: MembershipChange) {
-        let id = self.unwatched();
+        let id = self.allocate_proposal_id();
         self.pending_changes.proposed.insert(id, pending);
         self.queue_batch();
         self.queue(Input::ChangeMembership { id, change });
@@ -336,7 +344,7 @@ impl Core {
 
     /// Like [`Self::queue_own_change`], but does not wait until the leader is ready. The command
     /// must be valid in any state.
-    pub(super) fn propose_unseen(&mut self, command: &Command) {
+    pub(super) fn propose_immediately(&mut self, command: &Command) {
         let pending = Pending {
             change: MetadataChange::Command(command.clone()),
             from: ChangeOrigin::Own(OwnProposal::Lead),
@@ -374,7 +382,7 @@ impl Core {
         match (&pending.from, leader) {
             (ChangeOrigin::Own(OwnProposal::Lead), _) => {}
             (ChangeOrigin::Peer(_), _) => {
-                let rejection = self.leads_not();
+                let rejection = self.not_leader_error();
                 self.respond(now, pending, self.applied(), Err(rejection));
             }
             (_, Some(to)) => self.forward(now, pending, to),
@@ -396,17 +404,17 @@ impl Core {
             return self.respond(now, pending, self.applied(), Err(rejection));
         }
         let id = self.call(to, &request, CALL_TIMEOUT);
-        self.pending_changes.called.insert(id, (to, pending));
+        self.pending_changes.forwarded.insert(id, (to, pending));
     }
 
     /// Allocates a proposal ID without registering a waiter.
-    pub(super) fn unwatched(&mut self) -> ProposalId {
+    pub(super) fn allocate_proposal_id(&mut self) -> ProposalId {
         self.pending_changes.last_proposal.0 += 1;
         self.pending_changes.last_proposal
     }
 
     /// Completes a proposal that has been committed and applied.
-    pub(super) fn change_done(
+    pub(super) fn complete_change(
         &mut self,
         now: Timestamp,
         id: ProposalId,
@@ -450,7 +458,7 @@ impl Core {
     }
 
     pub(super) fn retry(&mut self, now: Timestamp, pending: Pending) {
-        let not_before = later(now, RETRY_MS);
+        let not_before = add_ms(now, RETRY_MS);
         self.pending_changes.waiting.push_back(Pending {
             not_before,
             ..pending
@@ -459,10 +467,10 @@ impl Core {
 
     /// Requeues the changes that were forwarded to a former leader.
     pub(super) fn requeue_changes(&mut self, leader: Option<BrokerId>) {
-        let called = std::mem::take(&mut self.pending_changes.called);
-        for (id, (to, pending)) in called {
+        let forwarded = std::mem::take(&mut self.pending_changes.forwarded);
+        for (id, (to, pending)) in forwarded {
             match leader == Some(to) {
-                true => drop(self.pending_changes.called.insert(id, (to, pending))),
+                true => drop(self.pending_changes.forwarded.insert(id, (to, pending))),
                 false => self.pending_changes.waiting.push_back(Pending {
                     again: true,
                     ..pending
@@ -485,10 +493,10 @@ impl Core {
         expired.extend(extract(&mut pending_changes.waiting, is_due));
         let proposed = pending_changes.proposed.extract_if(.., |_, it| is_due(it));
         expired.extend(proposed.map(|(_, it)| it));
-        let called = pending_changes
-            .called
+        let forwarded = pending_changes
+            .forwarded
             .extract_if(.., |_, (_, it)| is_due(it));
-        expired.extend(called.map(|(_, (_, it))| it));
+        expired.extend(forwarded.map(|(_, (_, it))| it));
         let withheld: Vec<WithheldOutcome> = pending_changes
             .withheld
             .extract_if(.., |it| now >= it.deadline)
@@ -514,11 +522,11 @@ impl Core {
         let Pending {
             change,
             from,
-            again,
+            again: is_retry,
             ..
         } = pending;
-        let outcome = match again {
-            true => recognize(
+        let outcome = match is_retry {
+            true => reconcile_retry(
                 self.cluster(),
                 &self.quorum().status().membership,
                 &change,
@@ -531,7 +539,7 @@ impl Core {
                 at,
                 reply,
                 outcome,
-                deadline: later(now, CHANGE_TIMEOUT_MS),
+                deadline: add_ms(now, CHANGE_TIMEOUT_MS),
             }),
             ChangeOrigin::Peer(reply) => respond_to_peer(&reply, at, outcome),
             ChangeOrigin::Own(proposal) => self.own_proposal_done(now, proposal, at, &outcome),
@@ -563,15 +571,15 @@ impl Core {
             return;
         };
         let pending_changes = std::mem::take(&mut self.pending_changes);
-        let called = pending_changes
-            .called
+        let forwarded = pending_changes
+            .forwarded
             .into_values()
             .map(|(_, pending)| pending);
         let pending = pending_changes
             .waiting
             .into_iter()
             .chain(pending_changes.proposed.into_values());
-        for Pending { from, .. } in pending.chain(called) {
+        for Pending { from, .. } in pending.chain(forwarded) {
             match from {
                 ChangeOrigin::Client(reply) => drop(reply.try_send(Err(rejection.clone()))),
                 ChangeOrigin::Peer(reply) => {
@@ -596,7 +604,7 @@ impl Core {
 
 /// Adjusts the outcome of a retried change whose first attempt may have succeeded. "Already done"
 /// becomes success, and a rejection that the first attempt could still overturn becomes a timeout.
-fn recognize(
+fn reconcile_retry(
     cluster: &Cluster,
     members: &Membership,
     requested_change: &MetadataChange,
@@ -604,7 +612,7 @@ fn recognize(
 ) -> Outcome {
     let rejection = match outcome {
         Ok(CommandResult::Partitions(outcomes)) => {
-            let outcomes = outcomes.into_iter().map(undecided).collect();
+            let outcomes = outcomes.into_iter().map(ineligible_to_timeout).collect();
             return Ok(CommandResult::Partitions(outcomes));
         }
         Ok(_) => return outcome,
@@ -617,7 +625,7 @@ fn recognize(
                 | ClusterRequest::CreateAssignedTopic { name, id, .. },
             ),
             ErrorCode::TopicAlreadyExists,
-        ) => cluster.topic_named(name).is_some_and(|it| it.id == *id),
+        ) => cluster.topic_by_name(name).is_some_and(|it| it.id == *id),
         (
             MetadataChange::Request(ClusterRequest::DeleteTopic { .. }),
             ErrorCode::UnknownTopicOrPartition,
@@ -627,7 +635,7 @@ fn recognize(
             MetadataChange::Request(ClusterRequest::CreatePartitions { name, total, .. }),
             ErrorCode::InvalidPartitions,
         ) => cluster
-            .topic_named(name)
+            .topic_by_name(name)
             .is_some_and(|it| it.partitions.len() as u64 == u64::from(*total)),
         (
             MetadataChange::Request(ClusterRequest::AlterUser { name, changes })
@@ -650,7 +658,7 @@ fn recognize(
 
 /// Turns `IneligibleReplica` into a timeout. A partition leader drops a rejected proposal, but an
 /// earlier attempt may still arrive when its replicas are eligible.
-fn undecided(outcome: PartitionOutcome) -> PartitionOutcome {
+fn ineligible_to_timeout(outcome: PartitionOutcome) -> PartitionOutcome {
     let code = match outcome.code {
         ErrorCode::IneligibleReplica => ErrorCode::RequestTimedOut,
         code => code,
@@ -664,7 +672,7 @@ fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), R
     let MetadataChange::Command(command) = requested_change else {
         return Ok(());
     };
-    let own = match command {
+    let is_own = match command {
         Command::Register(registration) => registration.id == from,
         Command::BeginShutdown { broker, .. }
         | Command::AlterPartitions { broker, .. }
@@ -678,7 +686,7 @@ fn check_peer(from: BrokerId, requested_change: &MetadataChange) -> Result<(), R
         | Command::Fence { .. } => false,
         _ => true,
     };
-    match own {
+    match is_own {
         true => Ok(()),
         false => Err(Rejection::new(
             ErrorCode::ClusterAuthorizationFailed,
@@ -732,7 +740,7 @@ mod tests {
             ErrorCode::InvalidUpdateVersion,
         ];
         let rejected = Ok(CommandResult::Partitions(rejected.map(outcome).into()));
-        let recognized = recognize(
+        let reconciled = reconcile_retry(
             &Cluster::default(),
             &Membership::default(),
             &change,
@@ -740,7 +748,7 @@ mod tests {
         );
         let reported_codes = [ErrorCode::RequestTimedOut, ErrorCode::InvalidUpdateVersion];
         assert_eq!(
-            recognized,
+            reconciled,
             Ok(CommandResult::Partitions(
                 reported_codes.map(outcome).into()
             ))

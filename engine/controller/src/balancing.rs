@@ -18,8 +18,8 @@ use millrace_replication::cluster::{Command, MetadataChange, PeerRequest, PeerRe
 
 use super::core::Core;
 use super::leader::{BALANCE_INTERVAL_MS, MAX_CONCURRENT_MOVES};
+use super::state::add_ms;
 use super::state::balancing::{LoadRequest, Phase};
-use super::state::later;
 
 /// Interval between checks during a round. Further moves start as others finish.
 const STEP_MS: u64 = 500;
@@ -49,11 +49,11 @@ pub(super) struct Round {
 impl Core {
     /// Advances the round, or starts the next one.
     pub(super) fn balance_replicas(&mut self, now: Timestamp) {
-        self.next_balance_at(later(now, STEP_MS));
+        self.next_balance_at(add_ms(now, STEP_MS));
         if self.has_pending_reassignment() {
             return;
         }
-        let is_copying = self.cluster().moving() > 0;
+        let is_copying = self.cluster().active_reassignments() > 0;
         self.balancing.phase = match std::mem::take(&mut self.balancing.phase) {
             Phase::Moving { mut queue, until }
                 if now < until && (is_copying || !queue.is_empty()) =>
@@ -81,13 +81,13 @@ impl Core {
             (LoadRequest::Peer(reply), _) => {
                 let _ = reply.try_send(report.map(|it| PeerResponse::Load(it).to_bytes().into()));
             }
-            (LoadRequest::Own(at), Phase::Collecting { sample, .. }) if sample.at == at => {
+            (LoadRequest::Local(at), Phase::Collecting { sample, .. }) if sample.at == at => {
                 self.record_load(
                     self.identity().broker,
                     report.ok().map(LoadResponse::Report),
                 );
             }
-            (LoadRequest::Own(_), _) => {}
+            (LoadRequest::Local(_), _) => {}
         }
     }
 
@@ -116,14 +116,14 @@ impl Core {
         self.record_load(broker, response);
     }
 
-    /// Takes the planning of a complete sample. Its result goes to [`Self::planned`].
+    /// Takes the planning of a complete sample. Its result goes to [`Self::handle_plan`].
     pub(super) fn take_planning(
         &mut self,
         now: Timestamp,
     ) -> Option<impl FnOnce() -> Box<Round> + Send + use<>> {
         match std::mem::take(&mut self.balancing.phase) {
             Phase::Collecting { sample, pending }
-                if pending.is_empty() || now >= later(sample.at, REPORT_TIMEOUT_MS) =>
+                if pending.is_empty() || now >= add_ms(sample.at, REPORT_TIMEOUT_MS) =>
             {
                 let (sampled_at, mut balancer) =
                     (sample.at, std::mem::take(&mut self.balancing.balancer));
@@ -144,7 +144,7 @@ impl Core {
         }
     }
 
-    pub(super) fn planned(
+    pub(super) fn handle_plan(
         &mut self,
         now: Timestamp,
         Round {
@@ -176,7 +176,7 @@ impl Core {
         let settings = self.identity().rebalance;
         let interval_ms =
             (settings.window_ms / SAMPLES_PER_WINDOW).clamp(STEP_MS, BALANCE_INTERVAL_MS);
-        let next_round = later(
+        let next_round = add_ms(
             now,
             interval_ms * u64::from(1 + self.cluster().partitions() / PARTITIONS_PER_INTERVAL),
         );
@@ -185,9 +185,9 @@ impl Core {
             .iter()
             .filter(|it| settings.replicas || it.reason.is_required());
         let queue: VecDeque<_> = enabled.cloned().collect();
-        let is_idle = queue.is_empty() && self.cluster().moving() == 0;
+        let is_idle = queue.is_empty() && self.cluster().active_reassignments() == 0;
         self.next_balance_at(if is_idle { next_round } else { now });
-        let until = next_round.min(later(sampled_at, MAX_REPORT_AGE_MS));
+        let until = next_round.min(add_ms(sampled_at, MAX_REPORT_AGE_MS));
         self.balancing.phase = Phase::Moving { queue, until };
         self.balancing.balancer = balancer;
         self.balancing.plan = Some(Arc::new(plan));
@@ -198,7 +198,7 @@ impl Core {
         let (mut responses, mut pending) = (BTreeMap::new(), BTreeMap::new());
         for broker in cluster.brokers().filter(|it| cluster.is_active(it.id)) {
             if broker.id == self.identity().broker {
-                self.balancing.load_request = Some(LoadRequest::Own(now));
+                self.balancing.load_request = Some(LoadRequest::Local(now));
                 pending.insert(broker.id, None);
             } else if self.balancing.unsupported.get(&broker.id) == Some(&broker.epoch) {
                 responses.insert(broker.id, LoadResponse::Unsupported);
@@ -235,7 +235,7 @@ impl Core {
     }
 
     fn start_moves(&mut self, now: Timestamp, queue: &mut VecDeque<Move>) {
-        let (mut copying, mut elections) = (self.cluster().moving(), Vec::new());
+        let (mut copying, mut elections) = (self.cluster().active_reassignments(), Vec::new());
         for _ in 0..MAX_CONCURRENT_MOVES {
             let Some(next) = queue.pop_front() else { break };
             if !next.is_valid(self.cluster()) {
@@ -257,7 +257,7 @@ impl Core {
                 elections.push(next.log);
             }
             tracing::info!(
-                partition = self.cluster().title(next.log),
+                partition = self.cluster().display_name(next.log),
                 replicas = ?Vec::from_iter(next.to.iter().map(|it| it.0)),
                 reason = next.reason.name(),
                 bytes = next.bytes,

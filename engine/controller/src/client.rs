@@ -14,7 +14,7 @@ use millrace_replication::quorum::QuorumReport;
 use millrace_runtime::across;
 
 use super::state::condition::{Condition, DiskProbe, FullFiles};
-use super::state::replies::{CopiesReply, PeerReply, Reply, ReportReply};
+use super::state::replies::{PeerReply, Reply, ReportReply, SummariesReply};
 use super::{ControllerSettings, ControllerStatus};
 
 /// Capacity of the controller's request queue. Many changes share one durable write; further
@@ -42,9 +42,9 @@ pub(super) enum Submission {
     /// A request for this node's status.
     Status(flume::Sender<ControllerStatus>),
     /// A request for the leader's view of the quorum.
-    Inquire(ReportReply),
+    DescribeQuorum(ReportReply),
     /// A request for the metadata summaries of all brokers.
-    Survey(CopiesReply),
+    CompareMetadata(SummariesReply),
     /// A request for the balancer's latest plan.
     BalancePlan(flume::Sender<Option<Arc<Plan>>>),
     /// New settings.
@@ -52,7 +52,7 @@ pub(super) enum Submission {
     /// A disk probe has started or finished.
     Probed(DiskProbe),
     /// This broker is about to shut down.
-    PrepareToStop(flume::Sender<()>),
+    PrepareShutdown(flume::Sender<()>),
 }
 
 /// A quorum message from an authenticated broker.
@@ -167,7 +167,7 @@ impl ControllerClient {
     /// # Errors
     /// The leader is unknown or does not respond. The caller can retry.
     pub async fn quorum_report(&self) -> Result<QuorumReport, Rejection> {
-        self.submit(Submission::Inquire).await?
+        self.submit(Submission::DescribeQuorum).await?
     }
 
     /// Returns the metadata summary of each known broker, starting with this one. The summary is
@@ -178,7 +178,7 @@ impl ControllerClient {
     pub async fn compare_metadata(
         &self,
     ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Rejection> {
-        self.submit(Submission::Survey).await?
+        self.submit(Submission::CompareMetadata).await?
     }
 
     /// Returns the balancer's latest plan, if this broker leads the quorum and has made one.
@@ -217,7 +217,7 @@ impl ControllerClient {
     /// another broker could take over, or after a timeout. The broker must keep serving until then.
     pub async fn prepare_shutdown(&self) {
         // A stopped controller has nothing to hand over.
-        let _ = self.submit(Submission::PrepareToStop).await;
+        let _ = self.submit(Submission::PrepareShutdown).await;
     }
 
     async fn submit<T>(
@@ -226,12 +226,14 @@ impl ControllerClient {
     ) -> Result<T, Rejection> {
         let (reply, response) = flume::bounded(1);
         let sent = across(self.submissions.send_async(submission(reply))).await;
-        sent.map_err(|_| stopping())?;
-        across(response.recv_async()).await.map_err(|_| stopping())
+        sent.map_err(|_| stopping_error())?;
+        across(response.recv_async())
+            .await
+            .map_err(|_| stopping_error())
     }
 }
 
-fn stopping() -> Rejection {
+fn stopping_error() -> Rejection {
     Rejection::new(
         ErrorCode::RequestTimedOut,
         "the broker is stopping; try again later",

@@ -17,8 +17,8 @@ use millrace_replication::cluster::{
 };
 
 use super::core::Core;
+use super::state::add_ms;
 use super::state::condition::{Condition, Lapse, Outdated};
-use super::state::later;
 use super::state::lifecycle::OwnProposal;
 use super::state::pending_changes::ChangeOrigin;
 
@@ -42,17 +42,17 @@ const UNRESPONSIVE_MS: u64 = 5_000;
 
 impl Core {
     pub(super) fn advance_condition(&mut self, now: Timestamp) {
-        if self.is_alone() || now < self.monitor.evaluate_at {
+        if self.is_standalone() || now < self.monitor.evaluate_at {
             return;
         }
-        if now >= later(self.monitor.evaluate_at, QUERY_INTERVAL_MS)
+        if now >= add_ms(self.monitor.evaluate_at, QUERY_INTERVAL_MS)
             && let Some(lapse) = &mut self.monitor.lapse
         {
             // This broker was stalled and sent no requests, so the silence of others means nothing.
             lapse.since = now;
             lapse.responded_at.clear();
         }
-        self.monitor.evaluate_at = later(now, EVALUATION_INTERVAL_MS);
+        self.monitor.evaluate_at = add_ms(now, EVALUATION_INTERVAL_MS);
         if self.broker_epoch().is_none() {
             // The broker serves no clients yet.
             return self.monitor.lease_renewed(now);
@@ -65,12 +65,12 @@ impl Core {
         if fault.is_some() && self.leading.is_some() {
             // Append the report first: a successor that lacks it would lose its election.
             self.advance_changes(now);
-            self.hand_over();
+            self.transfer_leadership();
         }
         self.record_lapse(now);
         self.request_conditions(now);
         let is_unresponsive = self.monitor.disk.pending_ms() >= UNRESPONSIVE_MS;
-        let is_unstored = self.is_behind(now) && fault.is_some();
+        let is_unstored = self.is_disk_lagging(now) && fault.is_some();
         self.monitor.condition = Condition {
             disk: is_unresponsive.then_some(DiskFault::Hung).or(fault),
             outdated: self
@@ -81,11 +81,11 @@ impl Core {
 
     /// Returns this broker's condition for a requesting peer.
     pub(super) fn peer_condition(&self, requester: BrokerId) -> PeerCondition {
-        let known = self.cluster().broker(requester);
+        let registration = self.cluster().broker(requester);
         PeerCondition {
             disk: self.monitor.disk.report(),
             applied: self.applied().0,
-            is_requester_fenced: known.is_some_and(|it| it.state == BrokerState::Fenced),
+            is_requester_fenced: registration.is_some_and(|it| it.state == BrokerState::Fenced),
         }
     }
 
@@ -139,7 +139,7 @@ impl Core {
         };
         let is_due = recorded != fault && now >= self.monitor.report_at;
         if let Some(epoch) = self.broker_epoch().filter(|_| is_due) {
-            self.monitor.report_at = later(now, REPORT_TIMEOUT_MS);
+            self.monitor.report_at = add_ms(now, REPORT_TIMEOUT_MS);
             let change = MetadataChange::Command(Command::report_disk(broker, epoch, fault));
             self.queue_change(
                 now,
@@ -152,7 +152,7 @@ impl Core {
 
     fn record_lapse(&mut self, now: Timestamp) {
         let session_ms = self.identity().leases.session_timeout_ms;
-        if now >= later(self.monitor.renewed_at, session_ms) {
+        if now >= add_ms(self.monitor.renewed_at, session_ms) {
             self.monitor.lapse.get_or_insert(Lapse {
                 since: now,
                 responded_at: BTreeMap::new(),
@@ -166,7 +166,7 @@ impl Core {
         if now < self.monitor.next_query_at || !(has_lapsed || self.monitor.disk.needs_reports()) {
             return;
         }
-        self.monitor.next_query_at = later(now, QUERY_INTERVAL_MS);
+        self.monitor.next_query_at = add_ms(now, QUERY_INTERVAL_MS);
         let peers = match has_lapsed {
             true => self.expected_brokers(),
             false => self.unfenced_brokers().collect(),
@@ -181,11 +181,11 @@ impl Core {
     }
 
     /// Returns whether a committed entry has waited too long for the disk.
-    fn is_behind(&mut self, now: Timestamp) -> bool {
+    fn is_disk_lagging(&mut self, now: Timestamp) -> bool {
         let (commit, applied) = (self.quorum().status().commit, self.applied());
         let waiting = self.monitor.unapplied.filter(|(index, _)| *index > applied);
         self.monitor.unapplied = waiting.or((commit > applied).then_some((commit, now)));
-        waiting.is_some_and(|(_, since)| now >= later(since, STORE_TIMEOUT_MS))
+        waiting.is_some_and(|(_, since)| now >= add_ms(since, STORE_TIMEOUT_MS))
     }
 
     /// Returns the reason, if the cluster has or may have moved on without this broker. Voters that
@@ -202,7 +202,7 @@ impl Core {
             let responded_at = lapse.responded_at.get(voter).unwrap_or(&lapse.since);
             **voter != self.identity().broker
                 && !self.port_probes.is_gone(**voter)
-                && now >= later(*responded_at, timeout_ms.saturating_add(QUERY_INTERVAL_MS))
+                && now >= add_ms(*responded_at, timeout_ms.saturating_add(QUERY_INTERVAL_MS))
         };
         let membership = self.quorum().status().membership;
         let silent = membership.voters.iter().filter(is_silent).count();

@@ -45,7 +45,7 @@ pub(super) struct Call {
 pub(super) struct NetworkEffects {
     /// Quorum messages to send.
     pub(super) messages: Vec<Message>,
-    /// Requests to send. Results go to [`Core::called`].
+    /// Requests to send. Results go to [`Core::handle_call_result`].
     pub(super) calls: Vec<Call>,
     /// Brokers whose ports to probe. Results go to [`Core::port_probed`].
     pub(super) port_probes: Vec<BrokerId>,
@@ -153,7 +153,7 @@ impl Core {
         !self.writes.is_empty()
     }
 
-    /// Takes the pending writes, in order. The caller reports completion with [`Self::persisted`].
+    /// Takes the pending writes, in order. The caller reports completion with [`Self::handle_persisted`].
     pub(super) fn take_writes(&mut self) -> Vec<Write> {
         std::mem::take(&mut self.writes)
     }
@@ -164,7 +164,7 @@ impl Core {
     }
 
     /// Schedules passing these broker addresses to the transport.
-    pub(super) fn introduce(&mut self, brokers: impl IntoIterator<Item = PeerAddress>) {
+    pub(super) fn announce_peers(&mut self, brokers: impl IntoIterator<Item = PeerAddress>) {
         self.network.peers.extend(brokers);
     }
 
@@ -199,8 +199,8 @@ impl Core {
 
     /// Returns the broker epoch, once this incarnation is registered.
     pub(super) fn broker_epoch(&self) -> Option<BrokerEpoch> {
-        let known = self.cluster.broker(self.identity.broker)?;
-        (known.incarnation == self.identity.incarnation).then_some(known.epoch)
+        let registration = self.cluster.broker(self.identity.broker)?;
+        (registration.incarnation == self.identity.incarnation).then_some(registration.epoch)
     }
 
     pub(super) fn failure(&self) -> Option<&str> {
@@ -216,7 +216,7 @@ impl Core {
     }
 
     /// Returns whether this is a standalone broker, which never has peers and needs no timers.
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_standalone(&self) -> bool {
         !self.identity.has_peers
     }
 
@@ -225,8 +225,8 @@ impl Core {
         if self.failure.is_some() {
             return;
         }
-        self.advance_foundings(now);
-        if now >= self.quorum.deadline() && self.holds_back(now).is_none() {
+        self.advance_comparisons(now);
+        if now >= self.quorum.deadline() && self.election_blocked_until(now).is_none() {
             self.feed(now, Input::Tick);
         }
         self.advance_lifecycle(now);
@@ -251,16 +251,19 @@ impl Core {
             return None;
         }
         let changes_deadline = self.pending_changes.deadline();
-        if self.is_alone() && self.leading.is_some() && self.broker_epoch().is_some() {
+        if self.is_standalone() && self.leading.is_some() && self.broker_epoch().is_some() {
             return changes_deadline;
         }
         let leadership = self.leadership_deadline();
         let others = [
-            Some(self.holds_back(now).unwrap_or(self.quorum.deadline())),
+            Some(
+                self.election_blocked_until(now)
+                    .unwrap_or(self.quorum.deadline()),
+            ),
             Some(self.lifecycle_deadline()),
-            Some(self.foundings_deadline()),
+            Some(self.comparisons_deadline()),
             leadership,
-            (!self.is_alone()).then_some(self.monitor.deadline()),
+            (!self.is_standalone()).then_some(self.monitor.deadline()),
             self.port_probes_deadline(),
             self.leader_discovery_deadline(),
             changes_deadline,
@@ -269,7 +272,7 @@ impl Core {
     }
 
     /// Handles a quorum message from broker `from`, which claims the founding ID `claim`.
-    pub(super) fn arrived(
+    pub(super) fn handle_message(
         &mut self,
         now: Timestamp,
         from: BrokerId,
@@ -296,7 +299,7 @@ impl Core {
     }
 
     /// Records that `write` and all earlier writes are durable.
-    pub(super) fn persisted(&mut self, now: Timestamp, write: WriteId) {
+    pub(super) fn handle_persisted(&mut self, now: Timestamp, write: WriteId) {
         self.full = false;
         self.feed(now, Input::Persisted(write));
         self.advance_lifecycle(now);
@@ -306,8 +309,8 @@ impl Core {
     /// Records that the disk is full. A leader that cannot write hands over to another voter.
     pub(super) fn disk_is_full(&mut self) {
         self.full = true;
-        if self.leading.is_some() && !self.is_alone() {
-            self.hand_over();
+        if self.leading.is_some() && !self.is_standalone() {
+            self.transfer_leadership();
         }
     }
 
@@ -385,12 +388,12 @@ impl Core {
             Effect::Send(message) => self.network.messages.push(message),
             Effect::Committed { entry, proposal } => self.commit(now, &entry, proposal),
             Effect::Restore(snapshot) => self.restore(&snapshot),
-            Effect::SnapshotWanted { .. } if self.backlog.is_worthwhile(&self.cluster) => {
+            Effect::SnapshotRequested { .. } if self.backlog.is_worthwhile(&self.cluster) => {
                 self.begin_snapshot()
             }
-            Effect::SnapshotWanted { .. } => {}
+            Effect::SnapshotRequested { .. } => {}
             Effect::BecameLeader { term } => self.lead(now, term),
-            Effect::BecameFollower { term, leader } => self.follow(now, term, leader),
+            Effect::BecameFollower { term, leader } => self.become_follower(now, term, leader),
             Effect::Rejected { id, why: reason } => self.change_rejected(now, id, reason),
             Effect::Violated { from, violation } => {
                 tracing::warn!(%from, %violation, "ignored a metadata quorum message");
@@ -401,10 +404,10 @@ impl Core {
     fn commit(&mut self, now: Timestamp, entry: &Entry, proposal: Option<ProposalId>) {
         self.applied = entry.index;
         if let (Payload::Membership(_), Some(id)) = (&entry.payload, proposal) {
-            self.change_done(now, id, entry.index, Ok(CommandResult::Done));
+            self.complete_change(now, id, entry.index, Ok(CommandResult::Done));
         }
         if let Payload::Membership(_) = &entry.payload {
-            self.keep_founding();
+            self.persist_founding_id();
         }
         if let Payload::Command(bytes) = &entry.payload {
             let command = match Command::from_bytes(bytes) {
@@ -419,9 +422,9 @@ impl Core {
             };
             self.pending_changes.deletions.record(&command);
             let outcome = self.cluster.apply(entry.index, &command);
-            if command.named_founding().is_some() {
+            if command.assigned_founding_id().is_some() {
                 self.commit_founding();
-                self.keep_founding();
+                self.persist_founding_id();
             }
             let changes = outcome.as_ref().map_or(0, |applied| applied.changes.len());
             self.backlog.applied(bytes.len(), changes);
@@ -430,11 +433,11 @@ impl Core {
                 applied.response
             });
             if let Some(id) = proposal {
-                self.change_done(now, id, entry.index, outcome);
+                self.complete_change(now, id, entry.index, outcome);
             }
         }
         self.confirm_leadership(now, entry.term);
-        if self.backlog.is_long(&self.cluster) {
+        if self.backlog.is_snapshot_due(&self.cluster) {
             self.begin_snapshot();
         }
     }
@@ -474,26 +477,26 @@ impl Core {
     }
 
     fn lead(&mut self, now: Timestamp, term: Term) {
-        if !self.is_alone() {
+        if !self.is_standalone() {
             tracing::info!(%term, "this broker leads the metadata quorum");
         }
         self.leading = Some(LeaderState::new(term));
         self.voters.lead();
         self.requeue_changes(Some(self.identity.broker));
-        self.recall_beat(now);
+        self.restart_heartbeat(now);
     }
 
-    fn votes_alone(&self) -> bool {
+    fn is_sole_voter(&self) -> bool {
         let voters = self.quorum.status().membership.voters;
         voters.iter().eq([&self.identity.broker])
     }
 
-    fn follow(&mut self, now: Timestamp, term: Term, leader: Option<BrokerId>) {
+    fn become_follower(&mut self, now: Timestamp, term: Term, leader: Option<BrokerId>) {
         match leader {
             Some(leader) => {
                 tracing::info!(%term, %leader, "became a follower in the metadata quorum")
             }
-            None if self.votes_alone() => {
+            None if self.is_sole_voter() => {
                 tracing::debug!(%term, "this broker is the only voter and will lead the metadata quorum");
             }
             None => tracing::info!(%term, "this broker knows no leader of the metadata quorum"),
@@ -503,6 +506,6 @@ impl Core {
             self.feed_leases(now, LeaseInput::Resign);
         }
         self.requeue_changes(leader);
-        self.recall_beat(now);
+        self.restart_heartbeat(now);
     }
 }

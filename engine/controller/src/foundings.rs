@@ -27,27 +27,27 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::{Body, LogTail, Message, Write};
 
 use super::core::Core;
-use super::state::foundings::{PeerMetadata, PeerState, Survey};
-use super::state::later;
-use super::state::replies::CopiesReply;
+use super::state::add_ms;
+use super::state::foundings::{PeerMetadata, PeerState, PendingComparison};
+use super::state::replies::SummariesReply;
 
 /// Timeout for a comparison, which is served from memory.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between comparisons with a broker that did not respond.
-const ABSENT_MS: u64 = 3_000;
+const UNREACHABLE_INTERVAL_MS: u64 = 3_000;
 
-/// Replaces `ABSENT_MS` while this broker is about to found a cluster.
+/// Replaces `UNREACHABLE_INTERVAL_MS` while this broker is about to found a cluster.
 const FOUNDER_ABSENT_MS: u64 = 100;
 
 /// Interval between comparisons with a broker that responded.
-const KNOWN_MS: u64 = 30_000;
+const REACHABLE_INTERVAL_MS: u64 = 30_000;
 
 /// Interval between checks for due comparisons.
 const CHECK_INTERVAL_MS: u64 = 1_000;
 
 /// Maximum number of pending client requests for a comparison.
-const MAX_SURVEYS: usize = 64;
+const MAX_PENDING_COMPARISONS: usize = 64;
 
 impl Core {
     /// Tracks the founding ID through a write to the log.
@@ -72,12 +72,12 @@ impl Core {
 
     /// Takes a snapshot that contains the founding ID once the quorum has a second member. A sole
     /// member needs none, because it learns its commit index before it receives any message.
-    pub(super) fn keep_founding(&mut self) {
-        if self.founding_ids.is_kept || self.founding_ids.committed.is_none() {
+    pub(super) fn persist_founding_id(&mut self) {
+        if self.founding_ids.is_in_snapshot || self.founding_ids.committed.is_none() {
             return;
         }
         if self.quorum().status().membership.members().count() > 1 {
-            self.founding_ids.is_kept = true;
+            self.founding_ids.is_in_snapshot = true;
             self.take_snapshot();
         }
     }
@@ -92,12 +92,12 @@ impl Core {
         let Some(claim) = claim else {
             return true;
         };
-        let own = self.founding_ids.claim();
-        if own.contradicts(&claim) {
+        let own_claim = self.founding_ids.claim();
+        if own_claim.contradicts(&claim) {
             // If the sender's claim has changed since the last comparison, compare again now, so
             // that both sides learn the details.
-            let other = self.founding_ids.other(message.from, now);
-            if matches!(other.known, PeerMetadata::Copy(copy) if copy.claim != claim) {
+            let other = self.founding_ids.peer_state(message.from, now);
+            if matches!(other.metadata, PeerMetadata::Summary(copy) if copy.claim != claim) {
                 other.next_query_at = other.next_query_at.min(now);
                 self.founding_ids.next_check_at = now;
             }
@@ -105,27 +105,27 @@ impl Core {
         // A broker that finds its cluster already running may have lost its data directory. With an
         // empty log it would vote for a candidate that lacks entries it once acknowledged.
         let is_ballot = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
-        own.admits(&claim, &message.body)
+        own_claim.admits(&claim, &message.body)
             && !(is_ballot && self.is_unfounded() && claim.is_committed)
-            && (!self.is_invited() || self.is_host(&claim) && !is_ballot)
+            && (!self.has_discovered_cluster() || self.is_established_cluster(&claim) && !is_ballot)
     }
 
     /// Returns whether the claim belongs to a cluster that is known to exist. An uncommitted claim
     /// can qualify, because the current leader may have the founding ID in its log without having
     /// applied it.
-    fn is_host(&self, claim: &FoundingClaim) -> bool {
+    fn is_established_cluster(&self, claim: &FoundingClaim) -> bool {
         let mut others = self.founding_ids.others.values();
-        let is_named = |other: &PeerState| {
-            matches!(other.known, PeerMetadata::Copy(it)
+        let confirms_claim = |other: &PeerState| {
+            matches!(other.metadata, PeerMetadata::Summary(it)
                 if it.claim.is_committed && it.claim.founding == claim.founding)
         };
-        claim.is_committed || others.any(is_named)
+        claim.is_committed || others.any(confirms_claim)
     }
 
     /// Returns whether this broker was about to found a cluster but has discovered an existing one.
-    pub(super) fn is_invited(&self) -> bool {
-        let is_there = |other: &PeerState| matches!(other.known, PeerMetadata::Copy(it) if it.claim.is_committed);
-        self.is_unfounded() && self.founding_ids.others.values().any(is_there)
+    pub(super) fn has_discovered_cluster(&self) -> bool {
+        let has_committed_claim = |other: &PeerState| matches!(other.metadata, PeerMetadata::Summary(it) if it.claim.is_committed);
+        self.is_unfounded() && self.founding_ids.others.values().any(has_committed_claim)
     }
 
     fn is_unfounded(&self) -> bool {
@@ -133,44 +133,44 @@ impl Core {
     }
 
     /// Returns the time until which this node must not start an election, if any.
-    pub(super) fn holds_back(&self, now: Timestamp) -> Option<Timestamp> {
-        if self.is_alone() || !self.is_unfounded() || self.quorum().leader().is_some() {
+    pub(super) fn election_blocked_until(&self, now: Timestamp) -> Option<Timestamp> {
+        if self.is_standalone() || !self.is_unfounded() || self.quorum().leader().is_some() {
             return None;
         }
-        if self.is_invited() {
+        if self.has_discovered_cluster() {
             return Some(Timestamp(i64::MAX));
         }
         let founding_ids = &self.founding_ids;
         let has_responded = |voter: &BrokerId| {
             let other = founding_ids.others.get(voter);
             *voter == self.identity().broker
-                || other.is_some_and(|it| it.known != PeerMetadata::Absent)
+                || other.is_some_and(|it| it.metadata != PeerMetadata::Unreachable)
         };
-        let is_late =
-            now >= founding_ids.found_at || self.identity().voters.iter().all(has_responded);
-        (!is_late).then_some(founding_ids.found_at)
+        let is_late = now >= founding_ids.discovery_deadline
+            || self.identity().voters.iter().all(has_responded);
+        (!is_late).then_some(founding_ids.discovery_deadline)
     }
 
     /// Starts the comparisons that are due.
-    pub(super) fn advance_foundings(&mut self, now: Timestamp) {
-        if self.is_alone() || now < self.founding_ids.next_check_at {
+    pub(super) fn advance_comparisons(&mut self, now: Timestamp) {
+        if self.is_standalone() || now < self.founding_ids.next_check_at {
             return;
         }
         let wait = match self.is_unfounded() {
             true => FOUNDER_ABSENT_MS,
             false => CHECK_INTERVAL_MS,
         };
-        self.founding_ids.next_check_at = later(now, wait);
+        self.founding_ids.next_check_at = add_ms(now, wait);
         for broker in self.known_brokers() {
-            let other = self.founding_ids.other(broker, now);
-            let is_due = now >= other.next_query_at && other.known != PeerMetadata::Earlier;
+            let other = self.founding_ids.peer_state(broker, now);
+            let is_due = now >= other.next_query_at && other.metadata != PeerMetadata::Unsupported;
             if is_due && !self.founding_ids.calls.values().any(|it| *it == broker) {
                 self.compare_with(broker);
             }
         }
     }
 
-    pub(super) const fn foundings_deadline(&self) -> Timestamp {
+    pub(super) const fn comparisons_deadline(&self) -> Timestamp {
         self.founding_ids.next_check_at
     }
 
@@ -197,9 +197,9 @@ impl Core {
         &mut self,
         now: Timestamp,
         from: BrokerId,
-        theirs: MetadataSummary,
+        peer_summary: MetadataSummary,
     ) -> PeerResponse {
-        self.learn(now, from, PeerMetadata::Copy(theirs));
+        self.record_peer_metadata(now, from, PeerMetadata::Summary(peer_summary));
         PeerResponse::Compared(self.summary())
     }
 
@@ -213,73 +213,80 @@ impl Core {
         let Some(broker) = self.founding_ids.calls.remove(&id) else {
             return false;
         };
-        let known = match result {
-            Ok(PeerResponse::Compared(theirs)) => PeerMetadata::Copy(*theirs),
-            Err(rejection) if rejection.code == ErrorCode::InvalidRequest => PeerMetadata::Earlier,
-            Ok(_) | Err(_) => PeerMetadata::Absent,
+        let metadata = match result {
+            Ok(PeerResponse::Compared(peer_summary)) => PeerMetadata::Summary(*peer_summary),
+            Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {
+                PeerMetadata::Unsupported
+            }
+            Ok(_) | Err(_) => PeerMetadata::Unreachable,
         };
-        self.learn(now, broker, known);
-        let copy = match known {
-            PeerMetadata::Copy(copy) => Some(copy),
-            PeerMetadata::Absent | PeerMetadata::Earlier => None,
+        self.record_peer_metadata(now, broker, metadata);
+        let copy = match metadata {
+            PeerMetadata::Summary(copy) => Some(copy),
+            PeerMetadata::Unreachable | PeerMetadata::Unsupported => None,
         };
-        for survey in &mut self.founding_ids.surveys {
+        for survey in &mut self.founding_ids.comparisons {
             if survey.open.remove(&id) {
-                survey.copies.push((broker, copy));
+                survey.summaries.push((broker, copy));
             }
         }
         let responded = self
             .founding_ids
-            .surveys
+            .comparisons
             .extract_if(.., |it| it.open.is_empty());
-        for Survey { copies, reply, .. } in responded {
-            let _ = reply.try_send(Ok(copies));
+        for PendingComparison {
+            summaries, reply, ..
+        } in responded
+        {
+            let _ = reply.try_send(Ok(summaries));
         }
         true
     }
 
-    fn learn(&mut self, now: Timestamp, broker: BrokerId, known: PeerMetadata) {
-        let own = self.founding_ids.claim();
+    fn record_peer_metadata(&mut self, now: Timestamp, broker: BrokerId, metadata: PeerMetadata) {
+        let own_claim = self.founding_ids.claim();
         let is_unfounded = self.is_unfounded();
         let has_leader = self.quorum().leader().is_some();
-        let other = self.founding_ids.other(broker, now);
-        let wait = match known {
-            PeerMetadata::Absent if is_unfounded => FOUNDER_ABSENT_MS,
-            PeerMetadata::Absent => ABSENT_MS,
+        let other = self.founding_ids.peer_state(broker, now);
+        let wait = match metadata {
+            PeerMetadata::Unreachable if is_unfounded => FOUNDER_ABSENT_MS,
+            PeerMetadata::Unreachable => UNREACHABLE_INTERVAL_MS,
             // One of the two brokers has no leader yet, so its summary is not final.
-            PeerMetadata::Copy(copy) if copy.leader.is_none() || !has_leader => ABSENT_MS,
-            PeerMetadata::Earlier | PeerMetadata::Copy(_) => KNOWN_MS,
+            PeerMetadata::Summary(copy) if copy.leader.is_none() || !has_leader => {
+                UNREACHABLE_INTERVAL_MS
+            }
+            PeerMetadata::Unsupported | PeerMetadata::Summary(_) => REACHABLE_INTERVAL_MS,
         };
-        other.next_query_at = later(now, wait);
+        other.next_query_at = add_ms(now, wait);
         // Keep the last known state of an unreachable broker.
-        if known == PeerMetadata::Absent {
+        if metadata == PeerMetadata::Unreachable {
             return;
         }
-        let PeerMetadata::Copy(copy) = known else {
-            other.known = known;
+        let PeerMetadata::Summary(copy) = metadata else {
+            other.metadata = metadata;
             return;
         };
-        let is_foreign = own.contradicts(&copy.claim);
+        let is_foreign = own_claim.contradicts(&copy.claim);
         let was_logged = std::mem::replace(&mut other.is_logged, is_foreign);
-        let was_invited = self.is_invited();
-        self.founding_ids.other(broker, now).known = known;
+        let was_invited = self.has_discovered_cluster();
+        self.founding_ids.peer_state(broker, now).metadata = metadata;
         if is_foreign && !was_logged {
             tracing::error!("{}", self.foreign_broker_message(broker, &copy));
         }
-        if !was_invited && self.is_invited() {
+        if !was_invited && self.has_discovered_cluster() {
             tracing::info!(%broker, "the cluster already exists; joining it instead of creating one");
         }
     }
 
     /// Returns whether a broker belongs to another cluster with the same cluster ID.
     pub(super) fn is_foreign_broker(&self, broker: BrokerId) -> bool {
-        let copy = self.founding_ids.copy_of(broker);
+        let copy = self.founding_ids.peer_summary(broker);
         copy.is_some_and(|copy| self.founding_ids.claim().is_foreign_to(&copy.claim))
     }
 
     /// Rejects a request if `broker` belongs to another cluster.
     pub(super) fn reject_foreign_broker(&self, broker: BrokerId) -> Result<(), Rejection> {
-        let copy = self.founding_ids.copy_of(broker);
+        let copy = self.founding_ids.peer_summary(broker);
         match copy.filter(|_| self.is_foreign_broker(broker)) {
             Some(copy) => Err(Rejection::new(
                 ErrorCode::InconsistentClusterId,
@@ -290,11 +297,11 @@ impl Core {
     }
 
     fn foreign_broker_message(&self, broker: BrokerId, copy: &MetadataSummary) -> String {
-        let (me, id) = (self.identity().broker, self.identity().cluster);
-        let own = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
+        let (local_id, id) = (self.identity().broker, self.identity().cluster);
+        let local_topics = u32::try_from(self.cluster().topics().len()).unwrap_or(u32::MAX);
         // Without a leader, a broker does not know how much of its log is committed.
         let is_sure = self.quorum().leader().is_some() && copy.leader.is_some();
-        let advice = match (own, copy.topics) {
+        let advice = match (local_topics, copy.topics) {
             _ if !is_sure => "Decide which cluster to keep. Then stop the brokers of the other one, move \
                               their data directories away, keep those until their data is no longer \
                               needed, and start the brokers with controller.quorum.voters set to a \
@@ -306,7 +313,7 @@ impl Core {
             ),
             (_, 0) => format!(
                 "To make broker {broker} join this cluster: stop it, move its data directory away, and \
-                 start it with only controller.quorum.voters = {me}@HOST:PORT"
+                 start it with only controller.quorum.voters = {local_id}@HOST:PORT"
             ),
             _ => "Both have topics: copy the topics that you need to the cluster that you keep. Then \
                   stop the brokers of the other cluster, move their data directories away, and start \
@@ -314,21 +321,21 @@ impl Core {
                 .to_owned(),
         };
         format!(
-            "two clusters have the id {id}: broker {broker} and broker {me} belong to clusters that were \
+            "two clusters have the id {id}: broker {broker} and broker {local_id} belong to clusters that were \
              created separately. The clusters stay isolated, and no data is lost. {advice}"
         )
     }
 
     /// Compares the metadata of all brokers, for a client.
-    pub(super) fn survey(&mut self, now: Timestamp, reply: CopiesReply) {
-        if self.founding_ids.surveys.len() >= MAX_SURVEYS {
+    pub(super) fn survey(&mut self, now: Timestamp, reply: SummariesReply) {
+        if self.founding_ids.comparisons.len() >= MAX_PENDING_COMPARISONS {
             let message = "too many pending metadata comparisons; try again";
             let rejection = Rejection::new(ErrorCode::RequestTimedOut, message);
             let _ = reply.try_send(Err(rejection));
             return;
         }
-        let mut copies = vec![(self.identity().broker, Some(self.summary()))];
-        let others = match self.is_alone() {
+        let mut summaries = vec![(self.identity().broker, Some(self.summary()))];
+        let others = match self.is_standalone() {
             true => BTreeSet::new(),
             false => self.known_brokers(),
         };
@@ -336,54 +343,57 @@ impl Core {
         // brokers repeat their comparisons, so report their last summary.
         let logged = self.founding_ids.others.iter().filter(|(id, other)| {
             !others.contains(id)
-                && now < later(other.next_query_at, KNOWN_MS)
+                && now < add_ms(other.next_query_at, REACHABLE_INTERVAL_MS)
                 && self.is_foreign_broker(**id)
         });
-        copies.extend(logged.map(|(id, _)| (*id, self.founding_ids.copy_of(*id))));
+        summaries.extend(logged.map(|(id, _)| (*id, self.founding_ids.peer_summary(*id))));
         if others.is_empty() {
-            let _ = reply.try_send(Ok(copies));
+            let _ = reply.try_send(Ok(summaries));
             return;
         }
         let open = others.into_iter().map(|it| self.compare_with(it)).collect();
-        self.founding_ids.surveys.push(Survey {
+        self.founding_ids.comparisons.push(PendingComparison {
             open,
-            copies,
+            summaries,
             reply,
         });
     }
 
     /// As the leader, proposes a founding ID for a cluster that has none.
-    pub(super) fn name_founding(&mut self, now: Timestamp) {
-        let is_named = self.founding_ids.claim().founding.is_some();
-        if self.cluster().id().is_none() || is_named || is_earlier(self.identity().broker) {
+    pub(super) fn propose_founding_id(&mut self, now: Timestamp) {
+        let has_founding_id = self.founding_ids.claim().founding.is_some();
+        if self.cluster().id().is_none()
+            || has_founding_id
+            || emulates_legacy_version(self.identity().broker)
+        {
             return;
         }
-        let knows = |broker: BrokerId| {
-            broker == self.identity().broker || self.founding_ids.copy_of(broker).is_some()
+        let supports_founding_id = |broker: BrokerId| {
+            broker == self.identity().broker || self.founding_ids.peer_summary(broker).is_some()
         };
-        let is_ready = |it: &Broker| it.state == BrokerState::Fenced || knows(it.id);
+        let is_ready = |it: &Broker| it.state == BrokerState::Fenced || supports_founding_id(it.id);
         if self.cluster().brokers().all(is_ready) {
-            let founding_id = FoundingId::by(self.identity().incarnation);
+            let founding_id = FoundingId::from_incarnation(self.identity().incarnation);
             self.queue_own_change(
                 now,
-                MetadataChange::Command(Command::name_founding(founding_id)),
+                MetadataChange::Command(Command::founding_id_command(founding_id)),
             );
         }
     }
 
     /// Returns the command that sets the founding ID of a sole founder, unless its log has one.
-    pub(super) fn first_founding(&self) -> Option<Command> {
-        let founding_id = FoundingId::by(self.identity().incarnation);
-        let is_named = self.founding_ids.claim().founding.is_some();
-        (!is_named).then(|| Command::name_founding(founding_id))
+    pub(super) fn initial_founding_command(&self) -> Option<Command> {
+        let founding_id = FoundingId::from_incarnation(self.identity().incarnation);
+        let has_founding_id = self.founding_ids.claim().founding.is_some();
+        (!has_founding_id).then(|| Command::founding_id_command(founding_id))
     }
 
     /// Rejects a command that sets the founding ID, unless it comes from this leader and its log
     /// has none.
     pub(super) fn check_founding(&self, command: &Command, is_own: bool) -> Result<(), Rejection> {
-        let may = is_own && self.founding_ids.claim().founding.is_none();
-        match command.named_founding() {
-            Some(_) if !may => Err(Rejection::new(
+        let is_allowed = is_own && self.founding_ids.claim().founding.is_none();
+        match command.assigned_founding_id() {
+            Some(_) if !is_allowed => Err(Rejection::new(
                 ErrorCode::InvalidConfig,
                 "a cluster's founding record never changes",
             )),
@@ -394,7 +404,7 @@ impl Core {
 
 /// Returns whether a broker emulates a version without founding IDs. Only tests do this.
 #[cfg(not(test))]
-const fn is_earlier(_: BrokerId) -> bool {
+const fn emulates_legacy_version(_: BrokerId) -> bool {
     false
 }
 
@@ -404,6 +414,6 @@ thread_local! {
 }
 
 #[cfg(test)]
-pub(super) fn is_earlier(broker: BrokerId) -> bool {
+pub(super) fn emulates_legacy_version(broker: BrokerId) -> bool {
     EARLIER.with_borrow(|earlier| earlier.contains(&broker))
 }

@@ -10,7 +10,7 @@ use millrace_replication::quorum::{MembershipChange, Term};
 
 use super::ControllerSettings;
 use super::core::Core;
-use super::state::later;
+use super::state::add_ms;
 use super::voters::VOTERS_INTERVAL_MS;
 
 /// Interval between leader balance checks. The first check runs one interval after an election, so
@@ -36,7 +36,7 @@ impl Core {
     /// Returns whether this node is the leader and has applied everything that was ever
     /// acknowledged.
     pub(super) fn is_ready_leader(&self) -> bool {
-        self.leading.is_some_and(|leading| leading.ready)
+        self.leading.is_some_and(|leading| leading.is_ready)
     }
 
     /// Marks the leader as ready once an entry of its own term is applied, which implies that all
@@ -45,17 +45,17 @@ impl Core {
         let Some(leading) = self.leading.as_mut() else {
             return;
         };
-        if leading.term != term || leading.ready {
+        if leading.term != term || leading.is_ready {
             return;
         }
-        leading.ready = true;
-        leading.balance_at = later(now, BALANCE_INTERVAL_MS);
+        leading.is_ready = true;
+        leading.balance_at = add_ms(now, BALANCE_INTERVAL_MS);
         leading.move_at = leading.balance_at;
-        leading.voters_at = later(now, VOTERS_INTERVAL_MS);
-        leading.looked_at = now;
+        leading.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
+        leading.checked_at = now;
         self.handle_lease(now, LeaseInput::Lead);
         // The previous leader has usually died.
-        self.probe_ports_at_once(now);
+        self.probe_ports_now(now);
     }
 
     /// Applies new settings. If this node is the leader, its topic defaults take effect on all
@@ -72,10 +72,10 @@ impl Core {
     }
 
     pub(super) fn advance_leadership(&mut self, now: Timestamp) {
-        let Some(leading) = self.leading.filter(|leading| leading.ready) else {
+        let Some(leading) = self.leading.filter(|leading| leading.is_ready) else {
             return;
         };
-        if self.is_alone() {
+        if self.is_standalone() {
             return;
         }
         if self.cluster().id().is_none() && !leading.founding {
@@ -88,19 +88,19 @@ impl Core {
             }
             self.queue_own_change(now, MetadataChange::Command(command));
         }
-        self.name_founding(now);
+        self.propose_founding_id(now);
         if self.cluster().id().is_some() && !leading.defaults_proposed {
             self.propose_defaults(now);
         }
-        if now >= later(leading.looked_at, CHECK_INTERVAL_MS) {
-            self.check_leases(now, leading.looked_at);
+        if now >= add_ms(leading.checked_at, CHECK_INTERVAL_MS) {
+            self.check_leases(now, leading.checked_at);
         }
         if now >= leading.handover_at && self.applied() > leading.handed_over {
             self.hand_over_partitions(now);
         }
         if now >= leading.voters_at {
             if let Some(leading) = self.leading.as_mut() {
-                leading.voters_at = later(now, VOTERS_INTERVAL_MS);
+                leading.voters_at = add_ms(now, VOTERS_INTERVAL_MS);
             }
             self.check_voters(now);
         }
@@ -119,8 +119,9 @@ impl Core {
             leading.defaults_proposed = true;
         }
         let present = self.cluster().configs(ConfigOwner::AllBrokers);
-        let wanted = self.identity().topic_defaults.iter();
-        let new = wanted.filter(|wanted| !present.contains(wanted));
+        let configured_defaults = self.identity().topic_defaults.iter();
+        let new = configured_defaults
+            .filter(|configured_defaults| !present.contains(configured_defaults));
         let changes: Vec<_> = new
             .map(|new| ConfigChange {
                 name: new.name.clone(),
@@ -150,7 +151,7 @@ impl Core {
     fn hand_over_partitions(&mut self, now: Timestamp) {
         let (commands, applied) = (self.cluster().handovers(), self.applied());
         if let Some(leading) = self.leading.as_mut() {
-            leading.handover_at = later(now, HANDOVER_INTERVAL_MS);
+            leading.handover_at = add_ms(now, HANDOVER_INTERVAL_MS);
             if commands.is_empty() {
                 leading.handed_over = applied;
             }
@@ -166,23 +167,23 @@ impl Core {
 
     /// Fences brokers whose lease has expired.
     fn check_leases(&mut self, now: Timestamp, last: Timestamp) {
-        if now >= later(last, STALL_MS) {
+        if now >= add_ms(last, STALL_MS) {
             // Heartbeats may still be queued after a local stall, so restart all leases.
             tracing::debug!("the lease check was delayed; restarting all leases");
             self.handle_lease(now, LeaseInput::Lead);
         }
         if let Some(leading) = self.leading.as_mut() {
-            leading.looked_at = now;
+            leading.checked_at = now;
         }
-        self.beat_myself(now);
+        self.heartbeat_locally(now);
         self.handle_lease(now, LeaseInput::Tick);
     }
 
     pub(super) fn leadership_deadline(&self) -> Option<Timestamp> {
-        let leading = self.leading.filter(|leading| leading.ready)?;
-        let check = later(leading.looked_at, CHECK_INTERVAL_MS);
-        let balance = leading.balance_at.min(leading.move_at);
-        Some(check.min(balance).min(leading.voters_at))
+        let leading = self.leading.filter(|leading| leading.is_ready)?;
+        let check = add_ms(leading.checked_at, CHECK_INTERVAL_MS);
+        let balance_at = leading.balance_at.min(leading.move_at);
+        Some(check.min(balance_at).min(leading.voters_at))
     }
 
     /// Handles another broker's heartbeat.
@@ -242,7 +243,7 @@ impl Core {
     /// the quorum log. A non-member is added as a learner. A voter that has lost its data directory
     /// is demoted to a learner, which is allowed to lose entries, and votes again once it has
     /// caught up.
-    pub(super) fn welcome(&mut self, from: BrokerId, requested_change: &MetadataChange) {
+    pub(super) fn repair_membership(&mut self, from: BrokerId, requested_change: &MetadataChange) {
         let MetadataChange::Command(Command::Register(registration)) = requested_change else {
             return;
         };
@@ -269,7 +270,7 @@ impl Core {
     /// Moves a few leaders back to their preferred replicas.
     fn balance_leaders(&mut self, now: Timestamp) {
         if let Some(leading) = self.leading.as_mut() {
-            leading.balance_at = later(now, BALANCE_INTERVAL_MS);
+            leading.balance_at = add_ms(now, BALANCE_INTERVAL_MS);
         }
         let moves = match self.identity().rebalance.leaders {
             true => self.cluster().unbalanced_leaders(MAX_CONCURRENT_MOVES),

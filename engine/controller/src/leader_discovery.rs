@@ -27,18 +27,18 @@ use millrace_replication::cluster::{
 
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
-use super::state::later;
+use super::state::add_ms;
 use super::state::leader_discovery::DiscoveryQuery;
 
 /// Time for which a quorum member waits for a leader before it queries. Covers several elections.
-const LOST_MS: u64 = 2_000;
+const LEADER_WAIT_MS: u64 = 2_000;
 
 /// Interval between queries.
 const QUERY_INTERVAL_MS: u64 = 100;
 
 /// Time for which peers must name this broker as the leader before it assumes a duplicate broker
 /// ID. After a restart, peers may do so until the next election.
-const MISTAKEN_MS: u64 = 1_000;
+const DUPLICATE_ID_TIMEOUT_MS: u64 = 1_000;
 
 /// Timeout for a query. An unreachable broker must not delay the next query for long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,35 +52,39 @@ impl Core {
     }
 
     /// Records that the presumed leader is not the leader or is unreachable.
-    pub(super) fn misdirected(&mut self, now: Timestamp, to: Option<BrokerId>) {
+    pub(super) fn invalidate_presumed_leader(&mut self, now: Timestamp, to: Option<BrokerId>) {
         if let Some(leader) = self.quorum().leader()
             && to.is_none_or(|to| to == leader)
         {
-            self.leader_discovery.unreached.get_or_insert((leader, now));
+            self.leader_discovery
+                .unreachable
+                .get_or_insert((leader, now));
         }
         if self.leader_discovery.reported_leader.is_some()
             && (to.is_none() || self.leader_discovery.reported_leader == to)
         {
             self.leader_discovery.reported_leader = None;
-            self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
+            self.leader_discovery.not_before = add_ms(now, QUERY_INTERVAL_MS);
         }
     }
 
     /// Records that the leader has responded to a heartbeat.
     pub(super) fn leader_reached(&mut self) {
-        self.leader_discovery.unreached = None;
+        self.leader_discovery.unreachable = None;
     }
 
     pub(super) fn advance_leader_discovery(&mut self, now: Timestamp) {
-        if self.is_alone() {
+        if self.is_standalone() {
             return;
         }
         let leader = self.quorum().leader();
         let discovery = &mut self.leader_discovery;
-        discovery.unreached.take_if(|(of, _)| Some(*of) != leader);
+        discovery
+            .unreachable
+            .take_if(|(broker, _)| Some(*broker) != leader);
         if leader.is_some() {
             discovery.leaderless = None;
-            discovery.mistaken = None;
+            discovery.reported_as_leader_since = None;
             discovery.reported_leader = None;
         } else {
             discovery.leaderless.get_or_insert(now);
@@ -88,30 +92,31 @@ impl Core {
         if self.leader_discovery_deadline().is_none_or(|at| now < at) {
             return;
         }
-        self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
-        self.leader_discovery.unreached = None;
+        self.leader_discovery.not_before = add_ms(now, QUERY_INTERVAL_MS);
+        self.leader_discovery.unreachable = None;
         let Some(to) = self.next_to_query() else {
             return;
         };
         let id = self.compare_before_joining(to);
-        self.leader_discovery.query = Some(DiscoveryQuery::Founding { id, of: to });
+        self.leader_discovery.query = Some(DiscoveryQuery::Founding { id, peer: to });
     }
 
     /// Returns the time of the next query, if one is needed.
     pub(super) fn leader_discovery_deadline(&self) -> Option<Timestamp> {
         let leader_discovery = &self.leader_discovery;
-        let unreached = leader_discovery.unreached.map(|(_, since)| since);
-        let since = leader_discovery.leaderless.or(unreached)?;
+        let unreachable_since = leader_discovery.unreachable.map(|(_, since)| since);
+        let since = leader_discovery.leaderless.or(unreachable_since)?;
         if leader_discovery.query.is_some() || leader_discovery.reported_leader.is_some() {
             return None;
         }
-        let me = self.identity().broker;
-        let is_member = self.quorum().status().membership.contains(me) && !self.is_invited();
-        let patient = match is_member || leader_discovery.leaderless.is_none() {
-            true => later(since, LOST_MS),
+        let local_id = self.identity().broker;
+        let is_member =
+            self.quorum().status().membership.contains(local_id) && !self.has_discovered_cluster();
+        let wait_until = match is_member || leader_discovery.leaderless.is_none() {
+            true => add_ms(since, LEADER_WAIT_MS),
             false => since,
         };
-        Some(patient.max(leader_discovery.not_before))
+        Some(wait_until.max(leader_discovery.not_before))
     }
 
     /// Handles the response to a discovery query. Returns `false` if `id` is another call.
@@ -122,17 +127,17 @@ impl Core {
         result: &Result<PeerResponse, Rejection>,
     ) -> bool {
         match self.leader_discovery.query {
-            Some(DiscoveryQuery::Founding { id: query_id, of }) if query_id == id => {
+            Some(DiscoveryQuery::Founding { id: query_id, peer }) if query_id == id => {
                 self.compared(now, id, result);
                 self.leader_discovery.query = None;
-                self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
+                self.leader_discovery.not_before = add_ms(now, QUERY_INTERVAL_MS);
                 // An older version does not support the request.
                 let has_responded = match result {
                     Ok(_) => true,
                     Err(rejection) => rejection.code == ErrorCode::InvalidRequest,
                 };
-                if has_responded && !self.is_foreign_broker(of) {
-                    let id = self.call(of, &PeerRequest::Introduce, RESPONSE_TIMEOUT);
+                if has_responded && !self.is_foreign_broker(peer) {
+                    let id = self.call(peer, &PeerRequest::Introduce, RESPONSE_TIMEOUT);
                     self.leader_discovery.query = Some(DiscoveryQuery::Brokers { id });
                 }
                 return true;
@@ -141,18 +146,18 @@ impl Core {
             _ => return false,
         }
         self.leader_discovery.query = None;
-        self.leader_discovery.not_before = later(now, QUERY_INTERVAL_MS);
+        self.leader_discovery.not_before = add_ms(now, QUERY_INTERVAL_MS);
         match result {
             Ok(PeerResponse::Introduction(Introduction { leader, brokers })) => {
-                let me = self.identity().broker;
-                self.leader_discovery.reported_leader = leader.filter(|leader| *leader != me);
-                let known = &mut self.leader_discovery.peers;
-                known.extend(brokers.iter().map(|broker| broker.broker));
-                while known.len() > MAX_PEER_ADDRESSES {
-                    known.pop_last();
+                let local_id = self.identity().broker;
+                self.leader_discovery.reported_leader = leader.filter(|leader| *leader != local_id);
+                let known_peers = &mut self.leader_discovery.peers;
+                known_peers.extend(brokers.iter().map(|broker| broker.broker));
+                while known_peers.len() > MAX_PEER_ADDRESSES {
+                    known_peers.pop_last();
                 }
-                self.introduce(brokers.iter().cloned());
-                self.record_reported_as_leader(now, *leader == Some(me));
+                self.announce_peers(brokers.iter().cloned());
+                self.record_reported_as_leader(now, *leader == Some(local_id));
             }
             Ok(_) => tracing::debug!("unexpected response to a discovery request"),
             Err(rejection) => tracing::debug!(refusal = %rejection, "a discovery request failed"),
@@ -163,21 +168,26 @@ impl Core {
     /// Reports a duplicate broker ID if peers keep naming this broker as the leader.
     fn record_reported_as_leader(&mut self, now: Timestamp, is_reported_as_leader: bool) {
         if !is_reported_as_leader {
-            self.leader_discovery.mistaken = None;
+            self.leader_discovery.reported_as_leader_since = None;
             return;
         }
-        let since = *self.leader_discovery.mistaken.get_or_insert(now);
-        if now >= later(since, MISTAKEN_MS) {
-            let me = self.identity().broker;
+        let since = *self
+            .leader_discovery
+            .reported_as_leader_since
+            .get_or_insert(now);
+        if now >= add_ms(since, DUPLICATE_ID_TIMEOUT_MS) {
+            let local_id = self.identity().broker;
             self.report_error(&Rejection::new(
                 ErrorCode::DuplicateBrokerRegistration,
-                format!("another process is running as broker {me} and leads the metadata quorum"),
+                format!(
+                    "another process is running as broker {local_id} and leads the metadata quorum"
+                ),
             ));
         }
     }
 
     /// Returns the leader and the broker addresses for a querying peer.
-    pub(super) fn introduction(&self) -> Introduction {
+    pub(super) fn discovery_response(&self) -> Introduction {
         Introduction {
             leader: self.quorum().leader(),
             brokers: self.cluster().brokers().filter_map(peer_address).collect(),
@@ -186,22 +196,25 @@ impl Core {
 
     /// Returns the next known broker to query, round-robin.
     fn next_to_query(&mut self) -> Option<BrokerId> {
-        let known = self.known_brokers();
-        let turn = self.leader_discovery.turn.checked_rem(known.len())?;
-        self.leader_discovery.turn = turn + 1;
-        known.into_iter().nth(turn)
+        let brokers = self.known_brokers();
+        let index = self
+            .leader_discovery
+            .next_index
+            .checked_rem(brokers.len())?;
+        self.leader_discovery.next_index = index + 1;
+        brokers.into_iter().nth(index)
     }
 
     /// Returns all other brokers known from the configuration, the log or peers.
     pub(super) fn known_brokers(&self) -> BTreeSet<BrokerId> {
-        let me = self.identity().broker;
+        let local_id = self.identity().broker;
         let membership = self.quorum().status().membership;
-        let mut known: BTreeSet<BrokerId> = self.identity().voters.iter().copied().collect();
-        known.extend(membership.members());
-        known.extend(self.cluster().brokers().map(|broker| broker.id));
-        known.extend(&self.leader_discovery.peers);
-        known.remove(&me);
-        known
+        let mut brokers: BTreeSet<BrokerId> = self.identity().voters.iter().copied().collect();
+        brokers.extend(membership.members());
+        brokers.extend(self.cluster().brokers().map(|broker| broker.id));
+        brokers.extend(&self.leader_discovery.peers);
+        brokers.remove(&local_id);
+        brokers
     }
 }
 

@@ -161,7 +161,7 @@ pub struct ControllerSettings {
 impl ControllerIdentity {
     /// Returns the identity of a standalone broker.
     #[must_use]
-    pub fn alone(broker: BrokerId, cluster: ClusterId, incarnation: IncarnationId) -> Self {
+    pub fn standalone(broker: BrokerId, cluster: ClusterId, incarnation: IncarnationId) -> Self {
         Self {
             broker,
             cluster,
@@ -201,7 +201,7 @@ impl ControllerIdentity {
 
     /// Returns whether this broker would be the only voter of a new quorum.
     #[must_use]
-    pub fn founds_alone(&self) -> bool {
+    pub fn is_sole_founder(&self) -> bool {
         self.voters.iter().all(|voter| *voter == self.broker)
     }
 }
@@ -224,7 +224,7 @@ pub enum ControllerError {
     #[error(transparent)]
     MetadataLog(#[from] MetadataLogError),
     /// The recovered state is inconsistent.
-    #[error("the metadata directory is damaged: {0}; {advice}", advice = metadata_log::REPAIR)]
+    #[error("the metadata directory is damaged: {0}; {advice}", advice = metadata_log::REPAIR_ADVICE)]
     Recovery(#[from] RecoveryError),
     /// The snapshot cannot be decoded.
     #[error(transparent)]
@@ -278,7 +278,7 @@ pub enum ControllerError {
     Unreleased,
     /// The cluster state rejects this broker's registration.
     #[error("this broker cannot load its metadata: {0}")]
-    Refused(Rejection),
+    Rejected(Rejection),
 }
 
 #[cfg(test)]

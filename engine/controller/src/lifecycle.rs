@@ -12,7 +12,7 @@ use millrace_replication::quorum::{Index, Input, PeerStatus};
 
 use super::core::Core;
 use super::listeners::QUIC_LISTENER;
-use super::state::later;
+use super::state::add_ms;
 use super::state::lifecycle::{OwnProposal, Stop};
 use super::state::pending_changes::ChangeOrigin;
 use super::state::replies::Outcome;
@@ -23,7 +23,7 @@ const REGISTRATION_RETRY_MS: u64 = 200;
 
 /// Number of rejected registrations that is normal at startup, when the cluster is not founded yet
 /// or the previous incarnation still holds a lease.
-const USUAL_REJECTIONS: u32 = 10;
+const EXPECTED_REJECTIONS: u32 = 10;
 
 /// After this many successful registrations that never appear in its own metadata, the broker logs
 /// the likely cause and backs off.
@@ -55,14 +55,14 @@ impl Core {
     }
 
     pub(super) fn advance_lifecycle(&mut self, now: Timestamp) {
-        if self.is_alone() {
+        if self.is_standalone() {
             return self.advance_stop(now);
         }
         match self.registered_as() {
             Some(epoch) => {
                 self.lifecycle.unseen_registrations = 0;
                 self.lifecycle.unseen_in_contact = 0;
-                self.beat_when_due(now, epoch);
+                self.heartbeat_when_due(now, epoch);
             }
             None => self.register_when_due(now),
         }
@@ -73,7 +73,7 @@ impl Core {
         let lifecycle = &self.lifecycle;
         let next = match self.registered_as() {
             Some(_) if lifecycle.beating.is_some() => Timestamp(i64::MAX),
-            Some(_) => lifecycle.beat_at,
+            Some(_) => lifecycle.heartbeat_at,
             None if lifecycle.registering => Timestamp(i64::MAX),
             None => lifecycle.register_at,
         };
@@ -96,7 +96,7 @@ impl Core {
         }
         if self.cluster().id().is_none() && self.is_ready_leader() {
             // This node is about to found the cluster.
-            self.lifecycle.register_at = later(now, FOUNDING_MS);
+            self.lifecycle.register_at = add_ms(now, FOUNDING_MS);
             return;
         }
         self.lifecycle.registering = true;
@@ -136,7 +136,7 @@ impl Core {
                 .unseen_registrations
                 .saturating_sub(MAX_UNSEEN_REGISTRATIONS)
                 .min(5);
-        self.lifecycle.register_at = later(now, REGISTRATION_RETRY_MS * backoff);
+        self.lifecycle.register_at = add_ms(now, REGISTRATION_RETRY_MS * backoff);
         match outcome {
             Ok(response) => {
                 self.lifecycle.last_error = None;
@@ -145,12 +145,12 @@ impl Core {
                 self.lifecycle
                     .unregistered
                     .take_if(|epoch| *response == CommandResult::Registered(*epoch));
-                self.lifecycle.beat_at = now;
+                self.lifecycle.heartbeat_at = now;
                 self.count_unseen_registration();
             }
             Err(rejection) => {
                 self.lifecycle.rejections += 1;
-                match self.lifecycle.rejections > USUAL_REJECTIONS {
+                match self.lifecycle.rejections > EXPECTED_REJECTIONS {
                     true => self.report_error(rejection),
                     false => {
                         tracing::debug!(refusal = %rejection, "this broker is not registered yet")
@@ -199,37 +199,37 @@ impl Core {
         }
     }
 
-    fn beat_when_due(&mut self, now: Timestamp, epoch: BrokerEpoch) {
-        if now < self.lifecycle.beat_at {
+    fn heartbeat_when_due(&mut self, now: Timestamp, epoch: BrokerEpoch) {
+        if now < self.lifecycle.heartbeat_at {
             return;
         }
-        self.lifecycle.beat_at = later(now, self.beat_interval_ms());
+        self.lifecycle.heartbeat_at = add_ms(now, self.heartbeat_interval_ms());
         if self.is_ready_leader() {
-            self.beat_myself(now);
+            self.heartbeat_locally(now);
         } else if let Some(leader) = self.presumed_leader()
             && leader != self.identity().broker
             && self.lifecycle.beating.is_none()
         {
-            let beat = PeerRequest::Heartbeat(self.beat(epoch));
+            let beat = PeerRequest::Heartbeat(self.heartbeat(epoch));
             let timeout = Duration::from_millis(2 * self.identity().heartbeat_interval_ms);
             self.lifecycle.beating = Some(self.call(leader, &beat, timeout));
         }
     }
 
     /// Handles the quorum leader's own heartbeat locally.
-    pub(super) fn beat_myself(&mut self, now: Timestamp) {
+    pub(super) fn heartbeat_locally(&mut self, now: Timestamp) {
         let Some(epoch) = self.broker_epoch() else {
             return;
         };
         self.monitor.lease_renewed(now);
-        let beat = self.beat(epoch);
+        let beat = self.heartbeat(epoch);
         let response = self.handle_lease(now, LeaseInput::Heartbeat(beat));
         if let Some(PeerResponse::Heartbeat { may_stop, .. }) = response {
-            self.may_stop(may_stop);
+            self.allow_stop(may_stop);
         }
     }
 
-    fn beat(&self, epoch: BrokerEpoch) -> Heartbeat {
+    fn heartbeat(&self, epoch: BrokerEpoch) -> Heartbeat {
         Heartbeat {
             broker: self.identity().broker,
             epoch,
@@ -238,7 +238,7 @@ impl Core {
         }
     }
 
-    fn beat_interval_ms(&self) -> u64 {
+    fn heartbeat_interval_ms(&self) -> u64 {
         match self.lifecycle.stop {
             Some(_) => STOPPING_INTERVAL_MS,
             None => self.identity().heartbeat_interval_ms,
@@ -262,8 +262,8 @@ impl Core {
                     ErrorCode::None => self.monitor.lease_renewed(now),
                     // The contacted broker is no longer the leader, or is about to step down.
                     ErrorCode::NotController => {
-                        self.misdirected(now, None);
-                        self.lifecycle.beat_at = later(now, 50);
+                        self.invalidate_presumed_leader(now, None);
+                        self.lifecycle.heartbeat_at = add_ms(now, 50);
                     }
                     code => {
                         // A broker that is shutting down does not register again.
@@ -274,45 +274,46 @@ impl Core {
                         self.report_error(&Rejection::new(code, "the heartbeat was rejected"));
                     }
                 }
-                self.may_stop(may_stop);
+                self.allow_stop(may_stop);
             }
             Ok(_) | Err(_) => {
-                self.misdirected(now, None);
-                self.lifecycle.beat_at = self.lifecycle.beat_at.min(later(now, 50));
+                self.invalidate_presumed_leader(now, None);
+                self.lifecycle.heartbeat_at = self.lifecycle.heartbeat_at.min(add_ms(now, 50));
             }
         }
         self.advance_lifecycle(now);
     }
 
     /// Abandons the heartbeat to the former leader and schedules a new one immediately.
-    pub(super) fn recall_beat(&mut self, now: Timestamp) {
+    pub(super) fn restart_heartbeat(&mut self, now: Timestamp) {
         self.lifecycle.beating = None;
-        self.lifecycle.beat_at = now;
+        self.lifecycle.heartbeat_at = now;
     }
 
     /// Starts a controlled shutdown. `reply` is signalled when the broker may stop.
     pub(super) fn prepare_shutdown(&mut self, now: Timestamp, reply: flume::Sender<()>) {
-        let until = later(now, STOP_TIMEOUT_MS);
+        let until = add_ms(now, STOP_TIMEOUT_MS);
         let stop = self.lifecycle.stop.get_or_insert(Stop {
             until,
             waiting: Vec::new(),
-            may: false,
+            is_allowed: false,
             leaderless: None,
         });
         stop.waiting.push(reply);
-        self.lifecycle.beat_at = now;
+        self.lifecycle.heartbeat_at = now;
         self.advance_lifecycle(now);
         self.advance_changes(now);
     }
 
-    fn may_stop(&mut self, may: bool) {
+    fn allow_stop(&mut self, is_allowed: bool) {
         if let Some(stop) = self.lifecycle.stop.as_mut() {
-            stop.may |= may;
+            stop.is_allowed |= is_allowed;
         }
     }
 
     fn advance_stop(&mut self, now: Timestamp) {
-        let is_alone = self.is_alone() || self.broker_epoch().is_none() || self.failure().is_some();
+        let skips_handover =
+            self.is_standalone() || self.broker_epoch().is_none() || self.failure().is_some();
         let has_leader = self.quorum().leader().is_some();
         let Some(stop) = self.lifecycle.stop.as_mut() else {
             return;
@@ -321,19 +322,20 @@ impl Core {
             true => None,
             false => stop.leaderless.or(Some(now)),
         };
-        if stop.waiting.is_empty() || !(stop.may || is_alone || now >= stop.deadline()) {
+        if stop.waiting.is_empty() || !(stop.is_allowed || skips_handover || now >= stop.deadline())
+        {
             return;
         }
         let waiting = std::mem::take(&mut stop.waiting);
         stop.until = Timestamp(i64::MAX);
-        self.hand_over();
+        self.transfer_leadership();
         for reply in waiting {
             let _ = reply.try_send(());
         }
     }
 
     /// Transfers quorum leadership to the most up-to-date voter that has a healthy disk.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn transfer_leadership(&mut self) {
         let status = self.quorum().status();
         let is_voter = |peer: &&PeerStatus| status.membership.voters.contains(&peer.id);
         let is_healthy = |peer: &&PeerStatus| self.cluster().disk_fault(peer.id).is_none();

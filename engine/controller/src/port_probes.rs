@@ -12,7 +12,7 @@ use millrace_replication::cluster::{BrokerState, LeaseInput};
 use millrace_replication::quorum::Input;
 
 use super::core::Core;
-use super::state::later;
+use super::state::add_ms;
 
 /// Interval between probes of one broker. A probe itself is brief, or lasts a second if the
 /// transport would notice the exit on its own.
@@ -20,11 +20,11 @@ const PROBE_INTERVAL_MS: u64 = 100;
 
 impl Core {
     pub(super) fn advance_port_probes(&mut self, now: Timestamp) {
-        if now < self.port_probes.at || self.is_alone() {
+        if now < self.port_probes.at || self.is_standalone() {
             return;
         }
-        self.port_probes.at = later(now, PROBE_INTERVAL_MS);
-        for broker in self.missed() {
+        self.port_probes.at = add_ms(now, PROBE_INTERVAL_MS);
+        for broker in self.probe_targets() {
             if self.port_probes.in_flight.insert(broker) {
                 self.probe_port(broker);
             }
@@ -32,18 +32,18 @@ impl Core {
     }
 
     /// Makes the next round of probes due immediately.
-    pub(super) fn probe_ports_at_once(&mut self, now: Timestamp) {
+    pub(super) fn probe_ports_now(&mut self, now: Timestamp) {
         self.port_probes.at = now;
     }
 
     pub(super) fn port_probes_deadline(&self) -> Option<Timestamp> {
-        (!self.is_alone()).then_some(self.port_probes.at)
+        (!self.is_standalone()).then_some(self.port_probes.at)
     }
 
     /// Handles the result of a probe.
-    pub(super) fn port_probed(&mut self, now: Timestamp, broker: BrokerId, is_gone: bool) {
+    pub(super) fn port_probed(&mut self, now: Timestamp, broker: BrokerId, is_closed: bool) {
         self.port_probes.in_flight.remove(&broker);
-        if !is_gone {
+        if !is_closed {
             self.port_probes.gone.remove(&broker);
             return;
         }
@@ -54,9 +54,9 @@ impl Core {
             tracing::info!(%broker, "the broker's port is closed");
         }
         if self.is_ready_leader() {
-            self.handle_lease(now, LeaseInput::Gone(broker));
+            self.handle_lease(now, LeaseInput::Exited(broker));
         } else {
-            self.feed(now, Input::Gone(broker));
+            self.feed(now, Input::Exited(broker));
         }
         self.advance_changes(now);
     }
@@ -65,15 +65,15 @@ impl Core {
     /// must fence them, and the clients of any broker depend on the partitions that they lead.
     /// While the lease has lapsed, fenced voters are probed too, because a voter that was stopped
     /// does not make this broker isolated.
-    fn missed(&self) -> BTreeSet<BrokerId> {
+    fn probe_targets(&self) -> BTreeSet<BrokerId> {
         let brokers = self.cluster().brokers();
         let serving = brokers.filter(|broker| broker.state != BrokerState::Fenced);
         let serving = serving.map(|broker| broker.id);
-        let mut missed: BTreeSet<BrokerId> = serving.chain(self.quorum().leader()).collect();
+        let mut targets: BTreeSet<BrokerId> = serving.chain(self.quorum().leader()).collect();
         if self.monitor.has_lapsed() {
-            missed.extend(self.quorum().status().membership.voters);
+            targets.extend(self.quorum().status().membership.voters);
         }
-        missed.remove(&self.identity().broker);
-        missed
+        targets.remove(&self.identity().broker);
+        targets
     }
 }

@@ -32,13 +32,13 @@ use super::state::pending_changes::ChangeOrigin;
 const FULL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of items taken from each queue per iteration. These changes share one write.
-const BURST: usize = 256;
+const MAX_BURST: usize = 256;
 
-type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// An event for the controller task.
 enum Event {
-    Arrived(InboundMessage),
+    Message(InboundMessage),
     Submitted(Submission),
     Persisted(WriteId),
     DiskFull,
@@ -47,11 +47,11 @@ enum Event {
     Encoded(Index, Bytes),
     Measured(LoadRequest, Result<LoadReport, Rejection>),
     Planned(Box<Round>),
-    Called(u64, Result<Bytes, Rejection>),
+    CallCompleted(u64, Result<Bytes, Rejection>),
     Probed(BrokerId, bool),
-    TimePassed,
+    Tick,
     /// All clients have been dropped.
-    Gone,
+    Closed,
 }
 
 /// The controller, on shard 0.
@@ -97,7 +97,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         } = self;
         drop(client);
         let out = Rc::new(out);
-        let mut work = Work {
+        let mut work = InFlight {
             disk: Disk::Idle(metadata_log),
             publishing: None,
             encoding: None,
@@ -123,8 +123,8 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             }
             for mut call in network.calls {
                 call.timeout += Duration::from_millis(core.monitor.overload.grace_ms(time.now()));
-                let carried = send_request(Rc::clone(&out), time.clone(), call);
-                work.calls.push(Box::pin(carried));
+                let response = send_request(Rc::clone(&out), time.clone(), call);
+                work.calls.push(Box::pin(response));
             }
             for broker in network.port_probes {
                 let out = Rc::clone(&out);
@@ -161,29 +161,29 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             let timer = wait_until(&time, due);
             let working = poll_fn(|cx| work.poll(cx, &time));
             let event = or(working, or(next_of(&inbox), timer)).await;
-            if matches!(event, Event::Gone) {
+            if matches!(event, Event::Closed) {
                 return;
             }
             let now = time.now();
             core.woke(now, due.unwrap_or(now));
-            take(&mut core, now, event);
+            handle_event(&mut core, now, event);
             take_burst(&mut core, &time, &inbox);
         }
     }
 }
 
 /// The operations in flight.
-struct Work<'a, J> {
+struct InFlight<'a, J> {
     disk: Disk<J>,
-    publishing: Option<Local<'a, Index>>,
-    encoding: Option<Local<'static, (Index, Bytes)>>,
-    measuring: Option<Local<'a, Event>>,
-    planning: Option<Local<'a, Event>>,
-    calls: Vec<Local<'static, (u64, Result<Bytes, Rejection>)>>,
-    port_probes: Vec<Local<'static, (BrokerId, bool)>>,
+    publishing: Option<LocalFuture<'a, Index>>,
+    encoding: Option<LocalFuture<'static, (Index, Bytes)>>,
+    measuring: Option<LocalFuture<'a, Event>>,
+    planning: Option<LocalFuture<'a, Event>>,
+    calls: Vec<LocalFuture<'static, (u64, Result<Bytes, Rejection>)>>,
+    port_probes: Vec<LocalFuture<'static, (BrokerId, bool)>>,
 }
 
-impl<J: MetadataLog> Work<'_, J> {
+impl<J: MetadataLog> InFlight<'_, J> {
     /// Polls for the next completed operation.
     fn poll(&mut self, cx: &mut Context<'_>, time: &impl Time) -> Poll<Event> {
         if let Poll::Ready(event) = self.disk.poll(cx, time) {
@@ -207,21 +207,24 @@ impl<J: MetadataLog> Work<'_, J> {
                 return Poll::Ready(event);
             }
         }
-        if let Some((id, result)) = first_done(&mut self.calls, cx) {
-            return Poll::Ready(Event::Called(id, result));
+        if let Some((id, result)) = take_first_ready(&mut self.calls, cx) {
+            return Poll::Ready(Event::CallCompleted(id, result));
         }
-        if let Some((broker, is_gone)) = first_done(&mut self.port_probes, cx) {
-            return Poll::Ready(Event::Probed(broker, is_gone));
+        if let Some((broker, is_closed)) = take_first_ready(&mut self.port_probes, cx) {
+            return Poll::Ready(Event::Probed(broker, is_closed));
         }
         Poll::Pending
     }
 }
 
-/// Removes the first completed future from `all` and returns its output.
-fn first_done<T>(all: &mut Vec<Local<'static, T>>, cx: &mut Context<'_>) -> Option<T> {
-    for at in 0..all.len() {
-        if let Poll::Ready(done) = all[at].as_mut().poll(cx) {
-            drop(all.swap_remove(at));
+/// Removes the first completed future from `futures` and returns its output.
+fn take_first_ready<T>(
+    futures: &mut Vec<LocalFuture<'static, T>>,
+    cx: &mut Context<'_>,
+) -> Option<T> {
+    for at in 0..futures.len() {
+        if let Poll::Ready(done) = futures[at].as_mut().poll(cx) {
+            drop(futures.swap_remove(at));
             return Some(done);
         }
     }
@@ -234,7 +237,7 @@ type Written<J> = (J, Vec<Write>, Result<(), MetadataLogError>);
 /// The metadata log, either idle or writing.
 enum Disk<J> {
     Idle(J),
-    Busy(Local<'static, Written<J>>),
+    Busy(LocalFuture<'static, Written<J>>),
     /// A write has failed, and the metadata log's contents are unknown.
     Failed,
 }
@@ -299,19 +302,19 @@ async fn send_request<T: Time>(
         request,
         timeout,
     } = call;
-    let late = async {
+    let timed_out = async {
         time.sleep(timeout).await;
         let message = format!("broker {to} did not answer in time");
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    (id, or(out.call(to, request), late).await)
+    (id, or(out.call(to, request), timed_out).await)
 }
 
 /// Starts publishing the changes. If there are none, releases the waiting responses at once.
 fn start_publishing<'a>(
     core: &mut Core,
     publish: &'a impl AsyncFn(Published),
-) -> Option<Local<'a, Index>> {
+) -> Option<LocalFuture<'a, Index>> {
     let at = core.applied();
     let Some(published) = core.publish() else {
         core.published(at);
@@ -327,14 +330,14 @@ async fn next_of(inbox: &Inbox) -> Event {
     let arrived = async {
         across(inbox.messages.recv_async())
             .await
-            .map(Event::Arrived)
+            .map(Event::Message)
     };
     let submitted = async {
         across(inbox.submissions.recv_async())
             .await
             .map(Event::Submitted)
     };
-    or(arrived, submitted).await.unwrap_or(Event::Gone)
+    or(arrived, submitted).await.unwrap_or(Event::Closed)
 }
 
 async fn wait_until(time: &impl Time, deadline: Option<Timestamp>) -> Event {
@@ -344,52 +347,52 @@ async fn wait_until(time: &impl Time, deadline: Option<Timestamp>) -> Event {
     let wait = u64::try_from(deadline.0.saturating_sub(time.now().0)).unwrap_or(0);
     // Sleep at least 1 ms: due work has already been handled, and other tasks need a turn.
     time.sleep(Duration::from_millis(wait.max(1))).await;
-    Event::TimePassed
+    Event::Tick
 }
 
 /// Handles the messages and requests that are already queued, so that they share one write.
 fn take_burst(core: &mut Core, time: &impl Time, inbox: &Inbox) {
-    for arrived in inbox.messages.try_iter().take(BURST) {
-        take(core, time.now(), Event::Arrived(arrived));
+    for arrived in inbox.messages.try_iter().take(MAX_BURST) {
+        handle_event(core, time.now(), Event::Message(arrived));
     }
-    for submission in inbox.submissions.try_iter().take(BURST) {
-        take(core, time.now(), Event::Submitted(submission));
+    for submission in inbox.submissions.try_iter().take(MAX_BURST) {
+        handle_event(core, time.now(), Event::Submitted(submission));
     }
 }
 
-fn take(core: &mut Core, now: Timestamp, event: Event) {
+fn handle_event(core: &mut Core, now: Timestamp, event: Event) {
     match event {
-        Event::Arrived(InboundMessage {
+        Event::Message(InboundMessage {
             from,
             claim,
             message,
-        }) => core.arrived(now, from, claim, &message),
-        Event::Submitted(submission) => submitted(core, now, submission),
-        Event::Persisted(write) => core.persisted(now, write),
+        }) => core.handle_message(now, from, claim, &message),
+        Event::Submitted(submission) => handle_submission(core, now, submission),
+        Event::Persisted(write) => core.handle_persisted(now, write),
         Event::DiskFull => core.disk_is_full(),
         Event::Failed(error) => core.fail(error.to_string()),
         Event::Published(at) => core.published(at),
         Event::Encoded(index, data) => core.feed(now, Input::SnapshotTaken { index, data }),
         Event::Measured(request, report) => core.load_measured(request, report),
-        Event::Planned(round) => core.planned(now, *round),
-        Event::Called(id, result) => core.called(now, id, result),
-        Event::Probed(broker, is_gone) => core.port_probed(now, broker, is_gone),
-        Event::TimePassed | Event::Gone => {}
+        Event::Planned(round) => core.handle_plan(now, *round),
+        Event::CallCompleted(id, result) => core.handle_call_result(now, id, result),
+        Event::Probed(broker, is_closed) => core.port_probed(now, broker, is_closed),
+        Event::Tick | Event::Closed => {}
     }
 }
 
-fn submitted(core: &mut Core, now: Timestamp, submission: Submission) {
+fn handle_submission(core: &mut Core, now: Timestamp, submission: Submission) {
     match submission {
         Submission::Change(change, reply) => {
             core.queue_change(now, change, ChangeOrigin::Client(reply), false)
         }
         Submission::Peer(from, request, reply) => core.serve(now, from, &request, reply),
         Submission::Status(reply) => drop(reply.try_send(core.status())),
-        Submission::Inquire(reply) => core.request_status(now, reply),
-        Submission::Survey(reply) => core.survey(now, reply),
+        Submission::DescribeQuorum(reply) => core.request_status(now, reply),
+        Submission::CompareMetadata(reply) => core.survey(now, reply),
         Submission::BalancePlan(reply) => drop(reply.try_send(core.balancing.plan.clone())),
         Submission::Configure(settings) => core.configure(settings),
         Submission::Probed(probe) => core.monitor.probed(probe),
-        Submission::PrepareToStop(reply) => core.prepare_shutdown(now, reply),
+        Submission::PrepareShutdown(reply) => core.prepare_shutdown(now, reply),
     }
 }

@@ -34,7 +34,7 @@ impl Backlog {
     }
 
     /// Returns whether a snapshot is due regardless of the number of log entries.
-    pub(super) fn is_long(&self, cluster: &Cluster) -> bool {
+    pub(super) fn is_snapshot_due(&self, cluster: &Cluster) -> bool {
         let changes = CHANGES_PER_SNAPSHOT.max(cluster.partitions() as usize);
         self.changes >= changes || self.bytes >= BYTES_PER_SNAPSHOT
     }

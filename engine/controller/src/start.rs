@@ -27,7 +27,7 @@ use super::{ControllerError, ControllerIdentity};
 
 /// Maximum number of registration attempts of a standalone broker. One is enough unless another
 /// process has used its broker ID.
-const ROUNDS: usize = 3;
+const MAX_REGISTRATION_ATTEMPTS: usize = 3;
 
 /// How long a restarted majority waits for the other voters. It covers several election timeouts.
 const VOTERS_WAIT_MS: u64 = 2_000;
@@ -49,7 +49,7 @@ impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
         let directory = metadata.join(QUORUM_DIR);
         // Checked before anything is created, so that the folder can be moved back.
         if identity.has_logs
-            && identity.founds_alone()
+            && identity.is_sole_founder()
             && disk.list(metadata).await.is_err_and(|it| it.is_not_found())
         {
             return Err(ControllerError::Missing);
@@ -57,11 +57,11 @@ impl<D: Disk, T: Time> Controller<DiskMetadataLog<D>, T> {
         let open = || DiskMetadataLog::open(disk.clone(), directory.clone(), epoch, clock);
         let (metadata_log, recovered) = match open().await {
             Err(error)
-                if error.is_corruption() && identity.has_logs && !identity.founds_alone() =>
+                if error.is_corruption() && identity.has_logs && !identity.is_sole_founder() =>
             {
-                let aside = metadata.join(format!("{QUORUM_DIR}.damaged-{epoch}"));
-                tracing::error!(?error, kept = %aside.display(), "the metadata log is damaged");
-                disk.rename(&directory, &aside)
+                let quarantine_dir = metadata.join(format!("{QUORUM_DIR}.damaged-{epoch}"));
+                tracing::error!(?error, kept = %quarantine_dir.display(), "the metadata log is damaged");
+                disk.rename(&directory, &quarantine_dir)
                     .await
                     .map_err(MetadataLogError::from)?;
                 open().await?
@@ -90,14 +90,14 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         let now = time.now();
         let is_new = recovered == RecoveredMetadata::default();
         let recovered = match is_new {
-            true => found(&mut metadata_log, &identity).await?,
+            true => bootstrap(&mut metadata_log, &identity).await?,
             false => recovered,
         };
         let cluster = match recovered.snapshot.meta.index {
             Index::ZERO => Cluster::default(),
             _ => Cluster::from_snapshot(&recovered.snapshot.data)?,
         };
-        let former = former_epoch(&identity, &cluster, &recovered.entries);
+        let previous_epoch = former_epoch(&identity, &cluster, &recovered.entries);
         let others = other_brokers(&identity, &cluster, &recovered.entries);
         let founding_ids = FoundingIds::new(&cluster, &recovered.entries, now);
         let addresses = peer_addresses(&identity, &cluster, &recovered.entries);
@@ -110,12 +110,12 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
         )?;
         quorum.await_all_voters(VOTERS_WAIT_MS);
         let voters = quorum.status().membership.voters;
-        let votes_alone = voters.iter().eq([&identity.broker]);
+        let is_sole_voter = voters.iter().eq([&identity.broker]);
         check_voters(&identity, &voters, &others)?;
         let mut core = Core::new(identity, quorum, cluster, founding_ids, now);
-        core.introduce(addresses);
-        if votes_alone && others.is_empty() {
-            begin_alone(&mut core, &mut metadata_log, former, &time).await?;
+        core.announce_peers(addresses);
+        if is_sole_voter && others.is_empty() {
+            start_standalone(&mut core, &mut metadata_log, previous_epoch, &time).await?;
         }
         check_cluster(&core)?;
         let (client, inbox) = ControllerClient::new(core.monitor.full_files());
@@ -130,13 +130,13 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
 }
 
 /// Returns the initial state of a node whose metadata log is empty, persisting it for an initial voter.
-async fn found<J: MetadataLog>(
+async fn bootstrap<J: MetadataLog>(
     metadata_log: &mut J,
     identity: &ControllerIdentity,
 ) -> Result<Recovered, ControllerError> {
     if identity.has_logs {
         // A new cluster would have none of the topics, users and ACLs.
-        if identity.founds_alone() {
+        if identity.is_sole_founder() {
             return Err(ControllerError::Missing);
         }
         tracing::warn!(
@@ -144,7 +144,7 @@ async fn found<J: MetadataLog>(
         );
         return Ok(Recovered::default());
     }
-    let recovered = if identity.founds_alone() {
+    let recovered = if identity.is_sole_founder() {
         Recovered::bootstrap([identity.broker])
     } else if identity.voters.contains(&identity.broker) {
         Recovered::bootstrap(identity.voters.iter().copied())
@@ -202,8 +202,9 @@ fn peer_addresses(
     cluster: &Cluster,
     entries: &[Entry],
 ) -> Vec<PeerAddress> {
-    let known = cluster.brokers().filter_map(peer_address);
-    let mut known: BTreeMap<BrokerId, PeerAddress> = known.map(|it| (it.broker, it)).collect();
+    let addresses = cluster.brokers().filter_map(peer_address);
+    let mut addresses: BTreeMap<BrokerId, PeerAddress> =
+        addresses.map(|it| (it.broker, it)).collect();
     for entry in entries.iter().filter(|it| it.index > cluster.applied()) {
         let Payload::Command(bytes) = &entry.payload else {
             continue;
@@ -219,11 +220,11 @@ fn peer_addresses(
                 port: quic.port,
                 shards: registration.shards,
             };
-            known.insert(address.broker, address);
+            addresses.insert(address.broker, address);
         }
     }
-    known.remove(&identity.broker);
-    known.into_values().collect()
+    addresses.remove(&identity.broker);
+    addresses.into_values().collect()
 }
 
 /// Returns the other brokers that are registered as of the end of the log.
@@ -232,7 +233,7 @@ fn other_brokers(
     cluster: &Cluster,
     entries: &[Entry],
 ) -> BTreeSet<BrokerId> {
-    let mut known: BTreeSet<BrokerId> = cluster.brokers().map(|broker| broker.id).collect();
+    let mut broker_ids: BTreeSet<BrokerId> = cluster.brokers().map(|broker| broker.id).collect();
     let at = cluster.applied();
     for entry in entries.iter().filter(|entry| entry.index > at) {
         let Payload::Command(bytes) = &entry.payload else {
@@ -240,25 +241,25 @@ fn other_brokers(
         };
         match Command::from_bytes(bytes) {
             Ok(Command::Register(registration)) => {
-                known.insert(registration.id);
+                broker_ids.insert(registration.id);
             }
             // The command may have been rejected. In that case the broker's next heartbeat shows
             // that it is still registered.
             Ok(Command::Unregister { broker }) => {
-                known.remove(&broker);
+                broker_ids.remove(&broker);
             }
             _ => {}
         }
     }
-    known.remove(&identity.broker);
-    known
+    broker_ids.remove(&identity.broker);
+    broker_ids
 }
 
 /// Elects this node as the only voter and registers this broker.
-async fn begin_alone<J: MetadataLog, T: Time>(
+async fn start_standalone<J: MetadataLog, T: Time>(
     core: &mut Core,
     metadata_log: &mut J,
-    mut former: Option<BrokerEpoch>,
+    mut previous_epoch: Option<BrokerEpoch>,
     time: &T,
 ) -> Result<(), ControllerError> {
     let broker = core.identity().broker;
@@ -266,26 +267,26 @@ async fn begin_alone<J: MetadataLog, T: Time>(
     core.tick(time.now());
     loop {
         let can_begin = core.leading.is_some() && !core.has_proposals();
-        if can_begin && !core.serves() && rounds < ROUNDS {
+        if can_begin && !core.is_serving() && rounds < MAX_REGISTRATION_ATTEMPTS {
             rounds += 1;
-            core.begin_incarnation(time.now(), former);
+            core.begin_incarnation(time.now(), previous_epoch);
         }
         let writes = core.take_writes();
         let Some(last) = writes.last().map(|write| write.id) else {
             break;
         };
         metadata_log.persist(&writes).await?;
-        core.persisted(time.now(), last);
-        if let Some(known) = core.cluster().broker(broker) {
-            former = Some(known.epoch);
+        core.handle_persisted(time.now(), last);
+        if let Some(registration) = core.cluster().broker(broker) {
+            previous_epoch = Some(registration.epoch);
         }
     }
     if let Some(failure) = core.failure() {
         return Err(ControllerError::Command(failure.to_owned()));
     }
-    if !core.serves() {
+    if !core.is_serving() {
         let rejection = Rejection::new(ErrorCode::InvalidRequest, "its registration was rejected");
-        return Err(ControllerError::Refused(rejection));
+        return Err(ControllerError::Rejected(rejection));
     }
     // Discard the change list, because the shards start from the current state.
     core.publish();
@@ -294,33 +295,33 @@ async fn begin_alone<J: MetadataLog, T: Time>(
 
 impl Core {
     /// Returns whether this incarnation is registered and active.
-    fn serves(&self) -> bool {
+    fn is_serving(&self) -> bool {
         self.broker_epoch().is_some() && self.cluster().is_active(self.identity().broker)
     }
 
     /// Fences the previous incarnation, registers and unfences in one write. No other entry can
     /// come in between, so the new broker epoch is known before the registration is appended.
-    fn begin_incarnation(&mut self, now: Timestamp, former: Option<BrokerEpoch>) {
+    fn begin_incarnation(&mut self, now: Timestamp, previous_epoch: Option<BrokerEpoch>) {
         let broker = self.identity().broker;
         if let Some(epoch) = self.broker_epoch() {
-            self.propose_unseen(&Command::Unfence { broker, epoch });
+            self.propose_immediately(&Command::Unfence { broker, epoch });
             return self.feed_queued(now);
         }
-        match former {
-            Some(epoch) => self.propose_unseen(&Command::Fence { broker, epoch }),
-            None => self.propose_unseen(&Command::CreateCluster {
+        match previous_epoch {
+            Some(epoch) => self.propose_immediately(&Command::Fence { broker, epoch }),
+            None => self.propose_immediately(&Command::CreateCluster {
                 cluster: self.identity().cluster,
                 level: FOUNDING_LEVEL,
             }),
         }
         // Treat the last shutdown as clean: all acknowledged records are on this broker's disk, and
         // there is no better replica to wait for.
-        let registration = self.registration(former);
+        let registration = self.registration(previous_epoch);
         let epoch = BrokerEpoch(self.quorum().status().last.0 + 2);
-        self.propose_unseen(&Command::Register(registration));
-        self.propose_unseen(&Command::Unfence { broker, epoch });
-        if let Some(founding_id) = self.first_founding() {
-            self.propose_unseen(&founding_id);
+        self.propose_immediately(&Command::Register(registration));
+        self.propose_immediately(&Command::Unfence { broker, epoch });
+        if let Some(founding_id) = self.initial_founding_command() {
+            self.propose_immediately(&founding_id);
         }
         self.feed_queued(now);
     }
@@ -333,19 +334,19 @@ fn check_voters(
     stored: &BTreeSet<BrokerId>,
     others: &BTreeSet<BrokerId>,
 ) -> Result<(), ControllerError> {
-    let me = identity.broker;
-    let votes_alone = stored.iter().all(|voter| *voter == me);
+    let local_id = identity.broker;
+    let is_sole_voter = stored.iter().all(|voter| *voter == local_id);
     if !identity.has_peers {
         let others: BTreeSet<u32> = others.iter().chain(stored).map(|id| id.0).collect();
-        let others: Vec<u32> = others.into_iter().filter(|id| *id != me.0).collect();
+        let others: Vec<u32> = others.into_iter().filter(|id| *id != local_id.0).collect();
         return match others.is_empty() {
             true => Ok(()),
             false => Err(ControllerError::Others { others }),
         };
     }
-    if !stored.is_empty() && votes_alone && others.is_empty() && !identity.founds_alone() {
+    if !stored.is_empty() && is_sole_voter && others.is_empty() && !identity.is_sole_founder() {
         return Err(ControllerError::Founders {
-            broker: me,
+            broker: local_id,
             configured: identity.voters.iter().map(|id| id.0).collect(),
         });
     }
@@ -358,8 +359,8 @@ fn check_voters(
 
 fn check_cluster(core: &Core) -> Result<(), ControllerError> {
     match core.cluster().id() {
-        Some(found) if found != core.identity().cluster => Err(ControllerError::Cluster {
-            found,
+        Some(stored) if stored != core.identity().cluster => Err(ControllerError::Cluster {
+            found: stored,
             configured: core.identity().cluster,
         }),
         _ => Ok(()),

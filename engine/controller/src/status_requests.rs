@@ -48,7 +48,7 @@ impl Core {
     }
 
     /// Returns the error for a request that only the leader can serve.
-    pub(super) fn leads_not(&self) -> Rejection {
+    pub(super) fn not_leader_error(&self) -> Rejection {
         let message = format!("broker {} does not lead the quorum", self.identity().broker);
         Rejection::new(ErrorCode::NotController, message)
     }

@@ -20,7 +20,7 @@ impl Core {
                 tracing::info!(?change, "changing the metadata quorum membership");
                 self.change_membership(change);
             }
-            Some(VoterStep::HandOver(to)) => {
+            Some(VoterStep::TransferLeadership(to)) => {
                 tracing::info!(%to, "transferring quorum leadership because this broker is being removed as a voter");
                 self.queue(Input::TransferLeadership { to });
             }
@@ -29,7 +29,7 @@ impl Core {
 
     /// Proposes a membership change without a waiter. A rejected change is reconsidered later.
     pub(super) fn change_membership(&mut self, change: MembershipChange) {
-        let id = self.unwatched();
+        let id = self.allocate_proposal_id();
         self.queue(Input::ChangeMembership { id, change });
     }
 
@@ -49,7 +49,7 @@ impl Core {
                 );
                 self.propose_change(pending, change);
             }
-            Ok(VoterStep::HandOver(to)) => {
+            Ok(VoterStep::TransferLeadership(to)) => {
                 tracing::info!(%to, "transferring quorum leadership on request");
                 self.queue(Input::TransferLeadership { to });
                 // The retry goes to the new leader.

@@ -9,7 +9,7 @@ use millrace_model::{BatchHeader, ErrorCode, Offset};
 use millrace_replication::Rejection;
 use millrace_replication::partition::Acks;
 use millrace_shard::budget::Permit;
-use millrace_shard::join::immediately;
+use millrace_shard::join::now_or_never;
 use millrace_shard::lane::{LaneSlot, Outcome, Settle};
 use millrace_shard::metrics::Counter;
 use millrace_shard::notice::Signal;
@@ -52,7 +52,7 @@ pub(crate) async fn try_read(
 
 /// Returns whether a read at `offset` needs [`millrace_shard::shard::Directories::unless_stalled`].
 pub(crate) fn may_stall(shard: &Shard, partition: &Partition, offset: Offset) -> bool {
-    shard.directories().has_several() && !partition.log().is_in_tail(offset)
+    shard.directories().has_multiple() && !partition.log().is_in_tail(offset)
 }
 
 /// Reads the frame that contains `offset` from either tier.
@@ -91,7 +91,7 @@ async fn read_local(
     let log = partition.log();
     if before == Source::Memory
         && log.is_in_tail(range.start)
-        && let Some(Ok(runs)) = immediately(log.read(range.start, limit, range.end))
+        && let Some(Ok(runs)) = now_or_never(log.read(range.start, limit, range.end))
     {
         shard.metrics().count(Counter::CacheHits);
         return Ok((runs, Source::Memory));
@@ -170,7 +170,7 @@ pub(crate) async fn all_committed(partition: &Partition) -> Result<(), Rejection
     let end = partition.log().accepted_end();
     loop {
         let changed = partition.log().changed();
-        partition.check_leads()?;
+        partition.check_leader()?;
         // Do not wait for records that were rolled back after a full disk.
         if partition.high_watermark() >= end.min(partition.log().accepted_end()) {
             return Ok(());

@@ -188,8 +188,8 @@ impl State {
         if first {
             let head = self.queue.pop_front().expect("the queue is not empty");
             self.used += head.bytes;
-        } else if let Some(own) = self.queue.iter_mut().find(|waiter| waiter.ticket == ticket) {
-            own.waker = Some(context.waker().clone());
+        } else if let Some(entry) = self.queue.iter_mut().find(|waiter| waiter.ticket == ticket) {
+            entry.waker = Some(context.waker().clone());
         }
         first
     }
@@ -285,15 +285,15 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Wakes(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Wakes {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    impl Wakes {
+    impl WakeCounter {
         fn poll<F: Future>(self: &Arc<Self>, future: Pin<&mut F>) -> Poll<F::Output> {
             future.poll(&mut Context::from_waker(&Waker::from(self.clone())))
         }
@@ -325,7 +325,7 @@ mod tests {
             }
         );
         let _all = budget.try_acquire(100).unwrap().unwrap();
-        let wakes = Arc::<Wakes>::default();
+        let wakes = Arc::<WakeCounter>::default();
         let rejected = wakes.poll(pin!(budget.acquire(1)));
         assert!(matches!(
             rejected,
@@ -336,8 +336,9 @@ mod tests {
     #[test]
     fn a_large_request_is_not_overtaken() {
         let budget = MemoryBudget::new(100, 10);
-        let held = budget.try_acquire(50).unwrap().unwrap();
-        let (large_wakes, small_wakes) = (Arc::<Wakes>::default(), Arc::<Wakes>::default());
+        let permit = budget.try_acquire(50).unwrap().unwrap();
+        let (large_wakes, small_wakes) =
+            (Arc::<WakeCounter>::default(), Arc::<WakeCounter>::default());
         let mut large = pin!(budget.acquire(80));
         assert!(large_wakes.poll(large.as_mut()).is_pending());
         let mut small = pin!(budget.acquire(10));
@@ -349,7 +350,7 @@ mod tests {
             budget.try_acquire(1).unwrap().is_none(),
             "no request overtakes the queue"
         );
-        drop(held);
+        drop(permit);
         assert_eq!((large_wakes.count(), small_wakes.count()), (1, 0));
         let granted = large_wakes.poll(large.as_mut());
         let Poll::Ready(Ok(_large)) = granted else {
@@ -366,8 +367,8 @@ mod tests {
     #[test]
     fn cancelling_the_first_waiter_unblocks_the_next() {
         let budget = MemoryBudget::new(100, 10);
-        let _held = budget.try_acquire(50).unwrap().unwrap();
-        let wakes = Arc::<Wakes>::default();
+        let _permit = budget.try_acquire(50).unwrap().unwrap();
+        let wakes = Arc::<WakeCounter>::default();
         let mut large = Box::pin(budget.acquire(80));
         assert!(wakes.poll(large.as_mut()).is_pending());
         let mut small = pin!(budget.acquire(10));
@@ -381,9 +382,9 @@ mod tests {
     fn random_use_never_exceeds_the_limit_and_serves_in_order() {
         let mut random = fastrand::Rng::with_seed(7);
         let budget = MemoryBudget::new(1000, 1000);
-        let wakes = Arc::<Wakes>::default();
+        let wakes = Arc::<WakeCounter>::default();
         let mut waiting = VecDeque::new();
-        let mut held = Vec::new();
+        let mut permits = Vec::new();
         for _ in 0..10_000 {
             match random.u8(0..3) {
                 0 if waiting.len() < 50 => {
@@ -391,14 +392,16 @@ mod tests {
                     let bytes = random.usize(1..=1000);
                     waiting.push_back(Box::pin(async move { budget.acquire(bytes).await }));
                 }
-                1 if !held.is_empty() => drop(held.swap_remove(random.usize(0..held.len()))),
+                1 if !permits.is_empty() => {
+                    drop(permits.swap_remove(random.usize(0..permits.len())))
+                }
                 _ => {}
             }
             let mut blocked = false;
             waiting.retain_mut(|future| match wakes.poll(future.as_mut()) {
                 Poll::Ready(permit) => {
                     assert!(!blocked, "granted behind one that waits");
-                    held.push(permit.unwrap());
+                    permits.push(permit.unwrap());
                     false
                 }
                 Poll::Pending => {
@@ -409,7 +412,7 @@ mod tests {
             assert!(budget.used() <= 1000);
             assert_eq!(
                 budget.used(),
-                held.iter().map(|permit| permit.bytes).sum::<usize>()
+                permits.iter().map(|permit| permit.bytes).sum::<usize>()
             );
         }
     }

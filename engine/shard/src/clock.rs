@@ -15,16 +15,16 @@ use millrace_model::Timestamp;
 /// Milliseconds by which this clock is ahead of the system clock.
 static AHEAD_MS: AtomicI64 = AtomicI64::new(0);
 
-/// The system time at which the clock was frozen, or [`RUNS`].
-static STANDS_AT_MS: AtomicI64 = AtomicI64::new(RUNS);
+/// The system time at which the clock was frozen, or [`NOT_FROZEN`].
+static FROZEN_AT_MS: AtomicI64 = AtomicI64::new(NOT_FROZEN);
 
-const RUNS: i64 = i64::MIN;
+const NOT_FROZEN: i64 = i64::MIN;
 
 /// Returns the current time. A system time before 1970 is reported as 1970.
 pub fn timestamp() -> Timestamp {
-    let system = match STANDS_AT_MS.load(Ordering::Relaxed) {
-        RUNS => i64::try_from(millrace_runtime::wall().as_millis()).unwrap_or(i64::MAX),
-        stands_at => stands_at,
+    let system = match FROZEN_AT_MS.load(Ordering::Relaxed) {
+        NOT_FROZEN => i64::try_from(millrace_runtime::wall().as_millis()).unwrap_or(i64::MAX),
+        frozen_at => frozen_at,
     };
     Timestamp(system.saturating_add(AHEAD_MS.load(Ordering::Relaxed)))
 }
@@ -35,29 +35,29 @@ pub fn system_ms() -> u64 {
 }
 
 /// Returns the total time by which the clock has been advanced.
-pub fn ahead() -> Duration {
+pub fn offset() -> Duration {
     Duration::from_millis(AHEAD_MS.load(Ordering::Relaxed).unsigned_abs())
 }
 
 /// Returns the time remaining until `at`, or `None` if the clock is frozen before `at`.
 pub fn until(at: Timestamp) -> Option<Duration> {
     let millis = u64::try_from(at.0.saturating_sub(timestamp().0)).unwrap_or(0);
-    let comes = millis == 0 || STANDS_AT_MS.load(Ordering::Relaxed) == RUNS;
-    comes.then_some(Duration::from_millis(millis))
+    let will_elapse = millis == 0 || FROZEN_AT_MS.load(Ordering::Relaxed) == NOT_FROZEN;
+    will_elapse.then_some(Duration::from_millis(millis))
 }
 
 /// Advances the clock. Returns `false` and changes nothing if the total offset would exceed `max`.
 /// The caller must wake the tasks whose deadlines have passed.
-pub fn turn(by: Duration, max: Duration) -> bool {
+pub fn advance(delta: Duration, max: Duration) -> bool {
     let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-    let turned = AHEAD_MS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ahead| {
-        let ahead = ahead.checked_add(millis(by))?;
-        (ahead <= millis(max)).then_some(ahead)
+    let result = AHEAD_MS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |offset_ms| {
+        let offset_ms = offset_ms.checked_add(millis(delta))?;
+        (offset_ms <= millis(max)).then_some(offset_ms)
     });
-    turned.is_ok()
+    result.is_ok()
 }
 
 /// Freezes the clock, so that it moves only when it is advanced explicitly.
-pub fn stop() {
-    STANDS_AT_MS.store(timestamp().0, Ordering::Relaxed);
+pub fn freeze() {
+    FROZEN_AT_MS.store(timestamp().0, Ordering::Relaxed);
 }

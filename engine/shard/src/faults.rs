@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of active faults.
 const MAX_FAULTS: usize = 100;
 
-static ANY: AtomicBool = AtomicBool::new(false);
+static HAS_FAULTS: AtomicBool = AtomicBool::new(false);
 static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 
 /// The type of request that a fault affects.
@@ -46,26 +46,26 @@ fn faults() -> MutexGuard<'static, Vec<Fault>> {
 /// Activates a fault, replacing any for the same request type and topic. Returns `false` if too
 /// many faults are active.
 pub fn plant(fault: Fault) -> bool {
-    let mut all = faults();
-    all.retain(|known| (known.request, &known.topic) != (fault.request, &fault.topic));
+    let mut active = faults();
+    active.retain(|existing| (existing.request, &existing.topic) != (fault.request, &fault.topic));
     if fault.count > 0 {
-        if all.len() == MAX_FAULTS {
+        if active.len() == MAX_FAULTS {
             return false;
         }
-        all.push(fault);
+        active.push(fault);
     }
-    ANY.store(!all.is_empty(), Ordering::Relaxed);
+    HAS_FAULTS.store(!active.is_empty(), Ordering::Relaxed);
     true
 }
 
 /// Returns the active faults.
-pub fn left() -> Vec<Fault> {
+pub fn active() -> Vec<Fault> {
     faults().clone()
 }
 
 /// Returns whether any fault is active.
-pub fn any() -> bool {
-    ANY.load(Ordering::Relaxed)
+pub fn is_any_active() -> bool {
+    HAS_FAULTS.load(Ordering::Relaxed)
 }
 
 /// Triggers the active fault for this request type and topic, if there is one.
@@ -74,7 +74,7 @@ pub fn any() -> bool {
 /// The injected error.
 #[inline]
 pub fn trigger(request: FaultTarget, topic: &str) -> Result<(), Rejection> {
-    match any() {
+    match is_any_active() {
         false => Ok(()),
         true => trigger_one(request, topic),
     }
@@ -82,14 +82,15 @@ pub fn trigger(request: FaultTarget, topic: &str) -> Result<(), Rejection> {
 
 #[cold]
 fn trigger_one(request: FaultTarget, topic: &str) -> Result<(), Rejection> {
-    let mut all = faults();
-    let mut found = all.iter_mut();
-    let Some(fault) = found.find(|fault| fault.request == request && fault.topic == topic) else {
+    let mut active = faults();
+    let mut candidates = active.iter_mut();
+    let Some(fault) = candidates.find(|fault| fault.request == request && fault.topic == topic)
+    else {
         return Ok(());
     };
     fault.count -= 1;
     let rejection = Rejection::new(fault.error, "this error was injected by a test");
-    all.retain(|fault| fault.count > 0);
-    ANY.store(!all.is_empty(), Ordering::Relaxed);
+    active.retain(|fault| fault.count > 0);
+    HAS_FAULTS.store(!active.is_empty(), Ordering::Relaxed);
     Err(rejection)
 }

@@ -38,7 +38,7 @@ impl Future for JoinAll<'_> {
 }
 
 /// Polls a future once, on the stack, and drops it unless it has completed.
-pub fn immediately<F: Future>(future: F) -> Option<F::Output> {
+pub fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),
         Poll::Pending => None,
@@ -50,17 +50,17 @@ pub async fn all<T, F: Future<Output = T>>(
     futures: impl IntoIterator<Item = F>,
     at_a_time: usize,
 ) -> Vec<T> {
-    let mut given = Vec::new();
+    let mut outputs = Vec::new();
     let mut futures = futures.into_iter().peekable();
     while futures.peek().is_some() {
-        let some: Vec<F> = futures.by_ref().take(at_a_time).collect();
-        let mut results: Vec<Option<T>> = some.iter().map(|_| None).collect();
-        let each = some.into_iter().zip(&mut results);
-        JoinAll::new(each.map(|(future, result)| async move { *result = Some(future.await) }))
+        let batch: Vec<F> = futures.by_ref().take(at_a_time).collect();
+        let mut results: Vec<Option<T>> = batch.iter().map(|_| None).collect();
+        let pairs = batch.into_iter().zip(&mut results);
+        JoinAll::new(pairs.map(|(future, result)| async move { *result = Some(future.await) }))
             .await;
-        given.extend(results.into_iter().flatten());
+        outputs.extend(results.into_iter().flatten());
     }
-    given
+    outputs
 }
 
 #[cfg(test)]

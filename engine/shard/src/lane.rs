@@ -133,19 +133,19 @@ impl<T> Lane<T> {
         self.entries.borrow().is_empty()
     }
 
-    /// Moves up to `limit` settled responses from the front to `into`.
-    pub fn take_settled(&self, into: &mut Vec<T>, limit: usize) {
+    /// Moves up to `limit` settled responses from the front to `out`.
+    pub fn take_settled(&self, out: &mut Vec<T>, limit: usize) {
         let mut entries = self.entries.borrow_mut();
-        let before = into.len();
-        while into.len() - before < limit
+        let before = out.len();
+        while out.len() - before < limit
             && let Some(response) = entries.front_mut().and_then(Option::take)
         {
-            into.push(response);
+            out.push(response);
             entries.pop_front();
         }
-        let taken = into.len() - before;
-        self.front.set(self.front.get() + taken as u64);
-        if taken > 0 && entries.len() + taken >= self.limit {
+        let count = out.len() - before;
+        self.front.set(self.front.get() + count as u64);
+        if count > 0 && entries.len() + count >= self.limit {
             self.changed.notify();
         }
     }
@@ -196,13 +196,13 @@ mod tests {
         let lane = lane();
         let (first, second) = (lane.reserve(), lane.reserve());
         lane.settle(second, rejected(ErrorCode::InvalidRecord));
-        let mut taken = Vec::new();
-        lane.take_settled(&mut taken, 10);
-        assert!(taken.is_empty());
+        let mut settled = Vec::new();
+        lane.take_settled(&mut settled, 10);
+        assert!(settled.is_empty());
         lane.settle(first, rejected(ErrorCode::CorruptMessage));
         assert!(block_on(lane.settled()));
-        lane.take_settled(&mut taken, 10);
-        let codes: Vec<i16> = taken.iter().map(|outcome| outcome.ack.code).collect();
+        lane.take_settled(&mut settled, 10);
+        let codes: Vec<i16> = settled.iter().map(|outcome| outcome.ack.code).collect();
         assert_eq!(
             codes,
             [
@@ -227,11 +227,11 @@ mod tests {
     #[test]
     fn a_full_lane_makes_the_reader_wait() {
         let lane = lane();
-        let places: Vec<_> = (0..LIMIT).map(|_| lane.reserve()).collect();
-        let mut room = std::pin::pin!(lane.room());
-        assert!(block_on(poll_once(&mut room)).is_none());
-        lane.settle(places[0], rejected(ErrorCode::InvalidRecord));
+        let slots: Vec<_> = (0..LIMIT).map(|_| lane.reserve()).collect();
+        let mut capacity = std::pin::pin!(lane.room());
+        assert!(block_on(poll_once(&mut capacity)).is_none());
+        lane.settle(slots[0], rejected(ErrorCode::InvalidRecord));
         lane.take_settled(&mut Vec::new(), 1);
-        assert!(block_on(poll_once(&mut room)).is_some());
+        assert!(block_on(poll_once(&mut capacity)).is_some());
     }
 }

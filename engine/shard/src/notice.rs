@@ -33,7 +33,7 @@ impl Notify {
     pub fn notified(&self) -> Notified<'_> {
         Notified {
             notice: self,
-            seen: self.generation.get(),
+            seen_generation: self.generation.get(),
             slot: None,
         }
     }
@@ -59,7 +59,7 @@ impl Notify {
 /// See [`Notify::notified`].
 pub struct Notified<'a> {
     notice: &'a Notify,
-    seen: u64,
+    seen_generation: u64,
     slot: Option<usize>,
 }
 
@@ -69,7 +69,7 @@ impl Future for Notified<'_> {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let (notice, waker) = (self.notice, cx.waker());
-        if notice.generation.get() != self.seen {
+        if notice.generation.get() != self.seen_generation {
             return Poll::Ready(());
         }
         if self.slot.is_none_or(|slot| !notice.is_parked(slot, waker)) {

@@ -5,15 +5,15 @@ millrace_model::planted_faults! {
     /// Followers draw on the same memory budget that producers hold until replication completes.
     SharedMemory,
     /// Requests that wait for replication are not notified when the partition is removed.
-    UntoldWaiters,
+    UnnotifiedWaiters,
     /// A batch rolled back after a full disk counts as stored once its offsets are assigned again.
     TakenBackCounts,
     /// Opening a replica's log is not retried after a failure.
     FailedOpeningForgotten,
     /// The response to a proposal from an earlier leadership is applied to the current one.
-    LateAnswerCounts,
+    LateResponseApplied,
     /// A leader reports its log end offset before it is ready to lead.
-    EndOfFollowerTold,
+    FollowerReportsEndOffset,
     /// An `acks=all` batch is acknowledged as soon as the leader has it.
     AckOfLeaderAlone,
     /// A transaction marker is reported as written when only the partition's leader has it.

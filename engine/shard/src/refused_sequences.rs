@@ -10,7 +10,7 @@
 //!
 //! A batch that follows a rejected one is therefore rejected with the same error until the first is
 //! retried, unless the log can verify that it is next in sequence. If the client abandons the
-//! batch, the rejections stop once both `MIN_BEHIND` and `MIN_WAIT` are reached.
+//! batch, the rejections stop once both `MIN_FOLLOWING_BATCHES` and `MIN_WAIT` are reached.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ const MAX_PRODUCERS: usize = 1 << 16;
 
 /// Minimum number of batches that are rejected because they follow a rejected one. A producer that
 /// reconnects leaves batches on its earlier connections, so this covers four full pipelines.
-const MIN_BEHIND: usize = 4 * (REMEMBERED_BATCHES - 1);
+const MIN_FOLLOWING_BATCHES: usize = 4 * (REMEMBERED_BATCHES - 1);
 
 /// Time after a rejection during which any number of later batches is rejected. It is short,
 /// because a client that has abandoned the batch makes no progress during it.
@@ -40,7 +40,7 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(60);
 pub struct RejectedSequences<K> {
     rejected: RefCell<BTreeMap<(K, ProducerId), RejectedBatch>>,
     /// The time of the last scan for expired entries.
-    looked_at: Cell<Option<Instant>>,
+    scanned_at: Cell<Option<Instant>>,
 }
 
 /// The first rejected batch of a producer.
@@ -52,14 +52,14 @@ struct RejectedBatch {
     sequence: Sequence,
     code: ErrorCode,
     /// The number of later batches that may still be in flight.
-    behind: usize,
+    following: usize,
 }
 
 impl<K> Default for RejectedSequences<K> {
     fn default() -> Self {
         Self {
             rejected: RefCell::default(),
-            looked_at: Cell::default(),
+            scanned_at: Cell::default(),
         }
     }
 }
@@ -74,9 +74,9 @@ impl<K: Ord> RejectedSequences<K> {
         }
         let now = millrace_runtime::now();
         let is_recent = |at: Instant| now.duration_since(at) < EXPIRES_AFTER;
-        let has_checked = self.looked_at.get().is_some_and(is_recent);
+        let has_checked = self.scanned_at.get().is_some_and(is_recent);
         if !has_checked {
-            self.looked_at.set(Some(now));
+            self.scanned_at.set(Some(now));
             rejected.retain(|_, first| is_recent(first.at));
         }
         rejected.is_empty()
@@ -89,9 +89,9 @@ impl<K: Ord> RejectedSequences<K> {
         }
         let mut rejected = self.rejected.borrow_mut();
         let key = (partition, stamp.id);
-        let is_first = rejected.get(&key).is_none_or(|known| {
-            known.epoch < stamp.epoch
-                || known.epoch == stamp.epoch && !is_after(stamp.base_sequence, known.sequence)
+        let is_first = rejected.get(&key).is_none_or(|entry| {
+            entry.epoch < stamp.epoch
+                || entry.epoch == stamp.epoch && !is_after(stamp.base_sequence, entry.sequence)
         });
         if !is_first {
             return;
@@ -105,18 +105,18 @@ impl<K: Ord> RejectedSequences<K> {
             epoch: stamp.epoch,
             sequence: stamp.base_sequence,
             code,
-            behind: MIN_BEHIND,
+            following: MIN_FOLLOWING_BATCHES,
         };
         rejected.insert(key, first);
     }
 
     /// Returns the error with which to reject a batch that follows a rejected one and is not
-    /// `in_turn`.
+    /// `is_in_sequence`.
     pub(crate) fn rejects(
         &self,
         partition: K,
         stamp: ProducerStamp,
-        in_turn: bool,
+        is_in_sequence: bool,
     ) -> Option<ErrorCode> {
         let mut rejected = self.rejected.borrow_mut();
         let key = (partition, stamp.id);
@@ -126,31 +126,31 @@ impl<K: Ord> RejectedSequences<K> {
             return None;
         }
         let is_behind = stamp.epoch == first.epoch && stamp.base_sequence != first.sequence;
-        if is_behind && in_turn {
-            (first.at, first.behind) = (millrace_runtime::now(), MIN_BEHIND);
+        if is_behind && is_in_sequence {
+            (first.at, first.following) = (millrace_runtime::now(), MIN_FOLLOWING_BATCHES);
             return None;
         }
-        if is_behind && (first.behind > 0 || millrace_runtime::now() < first.at + MIN_WAIT) {
-            first.behind = first.behind.saturating_sub(1);
+        if is_behind && (first.following > 0 || millrace_runtime::now() < first.at + MIN_WAIT) {
+            first.following = first.following.saturating_sub(1);
             return Some(first.code);
         }
         rejected.remove(&key);
         None
     }
 
-    /// Forgets the rejected batch that precedes `in_turn`, a batch that is in sequence. It is kept
+    /// Forgets the rejected batch that precedes `in_sequence`, a batch that is in sequence. It is kept
     /// while `is_uncommitted`, because the log may still truncate it.
     pub(crate) fn forget_committed(
         &self,
         partition: K,
-        in_turn: ProducerStamp,
+        in_sequence: ProducerStamp,
         is_uncommitted: impl FnOnce(Sequence) -> bool,
     ) {
         let mut rejected = self.rejected.borrow_mut();
-        let key = (partition, in_turn.id);
+        let key = (partition, in_sequence.id);
         let is_committed = rejected.get(&key).is_some_and(|first| {
-            first.epoch == in_turn.epoch
-                && is_after(in_turn.base_sequence, first.sequence)
+            first.epoch == in_sequence.epoch
+                && is_after(in_sequence.base_sequence, first.sequence)
                 && !is_uncommitted(first.sequence)
         });
         if is_committed {
@@ -310,7 +310,7 @@ mod tests {
         let before = Instant::now().checked_sub(EXPIRES_AFTER);
         let before = before.expect("the clock began earlier");
         set_rejection_time(&rejected_sequences, before);
-        rejected_sequences.looked_at.set(Some(before));
+        rejected_sequences.scanned_at.set(Some(before));
         assert!(rejected_sequences.is_empty());
     }
 

@@ -11,7 +11,7 @@
 //!   response budget.
 //!
 //! The clients that hold the most are terminated first, and only as many as necessary. A client is
-//! slow if it has transferred less than [`PROGRESS`] bytes in [`PROGRESS_TIMEOUT`], so a large
+//! slow if it has transferred less than [`PROGRESS_BYTES`] bytes in [`PROGRESS_TIMEOUT`], so a large
 //! frame on a normal link does not count.
 //!
 //! One sweep covers all streams of a shard and runs only while a transfer is in progress. A stream
@@ -25,11 +25,11 @@ use millrace_model::ErrorCode;
 
 use crate::notice::{Notify, Signal};
 
-/// Time in which a client must transfer [`PROGRESS`] bytes to not count as slow.
+/// Time in which a client must transfer [`PROGRESS_BYTES`] bytes to not count as slow.
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of transferred bytes that restarts a client's timer.
-pub const PROGRESS: usize = 64 << 10;
+pub const PROGRESS_BYTES: usize = 64 << 10;
 
 /// The share of a shard's budget that slow clients may hold while others wait for it, as a divisor.
 const SLOW_SHARE: usize = 8;
@@ -47,10 +47,10 @@ pub struct StallWatches {
 
 /// Tracks the progress of one client's transfers.
 pub struct Watch {
-    of: Rc<StallWatches>,
+    registry: Rc<StallWatches>,
     since: Cell<Option<Instant>>,
-    moved: Cell<usize>,
-    holds: Cell<HeldMemory>,
+    transferred: Cell<usize>,
+    memory: Cell<HeldMemory>,
     stalled: Signal<ErrorCode>,
 }
 
@@ -60,13 +60,13 @@ pub enum HeldMemory {
     /// Bytes of the shard's budget.
     Budget(usize),
     /// Bytes outside the budget.
-    Beside(usize),
+    Unbudgeted(usize),
 }
 
 impl HeldMemory {
     const fn bytes(self) -> usize {
         match self {
-            Self::Budget(bytes) | Self::Beside(bytes) => bytes,
+            Self::Budget(bytes) | Self::Unbudgeted(bytes) => bytes,
         }
     }
 }
@@ -86,10 +86,10 @@ impl StallWatches {
     /// Registers a new watch.
     pub fn watch(self: &Rc<Self>) -> Rc<Watch> {
         let watch = Rc::new(Watch {
-            of: Rc::clone(self),
+            registry: Rc::clone(self),
             since: Cell::new(None),
-            moved: Cell::new(0),
-            holds: Cell::new(HeldMemory::Beside(0)),
+            transferred: Cell::new(0),
+            memory: Cell::new(HeldMemory::Unbudgeted(0)),
             stalled: Signal::default(),
         });
         let mut watches = self.watches.borrow_mut();
@@ -117,28 +117,28 @@ impl StallWatches {
         let live = watches.iter().filter_map(Weak::upgrade);
         let slow: Vec<Rc<Watch>> = live.filter(|watch| watch.is_slow(now)).collect();
         drop(watches);
-        let (of_budget, beside): (Vec<_>, Vec<_>) = slow
+        let (of_budget, unbudgeted): (Vec<_>, Vec<_>) = slow
             .into_iter()
-            .partition(|watch| matches!(watch.holds.get(), HeldMemory::Budget(_)));
+            .partition(|watch| matches!(watch.memory.get(), HeldMemory::Budget(_)));
         if memory.is_awaited {
-            end_beyond(memory.budget / SLOW_SHARE, of_budget);
+            terminate_over_limit(memory.budget / SLOW_SHARE, of_budget);
         }
         let responses = memory.awaited_responses;
         let allowed = responses.map_or(memory.budget, |budget| budget / SLOW_SHARE);
-        end_beyond(allowed.min(memory.budget), beside);
+        terminate_over_limit(allowed.min(memory.budget), unbudgeted);
     }
 }
 
 /// Terminates the clients that hold the most until the rest hold at most `allowed` bytes.
-fn end_beyond(allowed: usize, mut slow: Vec<Rc<Watch>>) {
-    let bytes = |watch: &Rc<Watch>| watch.holds.get().bytes();
-    let mut held = slow.iter().map(bytes).fold(0, usize::saturating_add);
+fn terminate_over_limit(allowed: usize, mut slow: Vec<Rc<Watch>>) {
+    let bytes = |watch: &Rc<Watch>| watch.memory.get().bytes();
+    let mut total_bytes = slow.iter().map(bytes).fold(0, usize::saturating_add);
     slow.sort_unstable_by_key(|watch| std::cmp::Reverse(bytes(watch)));
     for watch in slow {
-        if held <= allowed {
+        if total_bytes <= allowed {
             return;
         }
-        held -= bytes(&watch);
+        total_bytes -= bytes(&watch);
         watch.stalled.raise(ErrorCode::RequestTimedOut);
     }
 }
@@ -146,12 +146,12 @@ fn end_beyond(allowed: usize, mut slow: Vec<Rc<Watch>>) {
 impl Watch {
     /// Starts or restarts the timer of a transfer.
     pub fn begin(&self, now: Instant) {
-        self.moved.set(0);
+        self.transferred.set(0);
         if self.since.replace(Some(now)).is_none() {
-            let in_progress = self.of.in_progress.get() + 1;
-            self.of.in_progress.set(in_progress);
+            let in_progress = self.registry.in_progress.get() + 1;
+            self.registry.in_progress.set(in_progress);
             if in_progress == 1 {
-                self.of.first_started.notify();
+                self.registry.first_started.notify();
             }
         }
     }
@@ -164,24 +164,26 @@ impl Watch {
     }
 
     /// Sets the memory that the transfer holds.
-    pub fn holds(&self, held: HeldMemory) {
-        self.holds.set(held);
+    pub fn holds(&self, memory: HeldMemory) {
+        self.memory.set(memory);
     }
 
     /// Records that `bytes` were received from or sent to the client.
     pub fn moved(&self, bytes: usize) {
-        let moved = self.moved.get().saturating_add(bytes);
-        self.moved.set(moved);
-        if moved >= PROGRESS && self.since.get().is_some() {
+        let moved = self.transferred.get().saturating_add(bytes);
+        self.transferred.set(moved);
+        if moved >= PROGRESS_BYTES && self.since.get().is_some() {
             self.begin(millrace_runtime::now());
         }
     }
 
     /// Marks the transfer as complete.
     pub fn done(&self) {
-        self.holds.set(HeldMemory::Beside(0));
+        self.memory.set(HeldMemory::Unbudgeted(0));
         if self.since.take().is_some() {
-            self.of.in_progress.set(self.of.in_progress.get() - 1);
+            self.registry
+                .in_progress
+                .set(self.registry.in_progress.get() - 1);
         }
     }
 
@@ -225,12 +227,12 @@ mod tests {
     fn clients<const N: usize>(
         watches: &Rc<StallWatches>,
         now: Instant,
-        held: [HeldMemory; N],
+        memory: [HeldMemory; N],
     ) -> [Rc<Watch>; N] {
-        held.map(|held| {
+        memory.map(|memory| {
             let watch = watches.watch();
             watch.begin(now);
-            watch.holds(held);
+            watch.holds(memory);
             watch
         })
     }
@@ -238,15 +240,15 @@ mod tests {
     #[test]
     fn a_slow_client_is_tolerated_until_its_memory_is_needed() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
-        let held = [100 << 10, 2 << 20, 900 << 10].map(HeldMemory::Budget);
-        let [little, max, much] = clients(&watches, start, held);
+        let memory = [100 << 10, 2 << 20, 900 << 10].map(HeldMemory::Budget);
+        let [small, max, large] = clients(&watches, start, memory);
         watches.sweep(start + 1000 * PROGRESS_TIMEOUT, MEMORY);
         watches.sweep(start + PROGRESS_TIMEOUT / 2, AWAITED);
         assert!(!has_ended(&max));
         watches.sweep(start + PROGRESS_TIMEOUT, AWAITED);
         assert!(has_ended(&max));
         assert!(
-            !has_ended(&little) && !has_ended(&much),
+            !has_ended(&small) && !has_ended(&large),
             "an eighth may stay"
         );
     }
@@ -254,20 +256,23 @@ mod tests {
     #[test]
     fn transfers_that_cannot_have_waiters_are_always_bounded() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
-        let held = [HeldMemory::Beside(6 << 20), HeldMemory::Beside(7 << 20)];
-        let [less, more] = clients(&watches, start, held);
+        let memory = [
+            HeldMemory::Unbudgeted(6 << 20),
+            HeldMemory::Unbudgeted(7 << 20),
+        ];
+        let [smaller, larger] = clients(&watches, start, memory);
         watches.sweep(start + PROGRESS_TIMEOUT, MEMORY);
-        assert!(has_ended(&more) && !has_ended(&less));
+        assert!(has_ended(&larger) && !has_ended(&smaller));
     }
 
     #[test]
     fn progressing_or_finished_transfers_are_not_slow() {
         let (watches, start) = (Rc::new(StallWatches::default()), Instant::now());
         let long_ago = start.checked_sub(PROGRESS_TIMEOUT).unwrap_or(start);
-        let held = [HeldMemory::Budget(4 << 20), HeldMemory::Budget(4 << 20)];
-        let [moving, done] = clients(&watches, long_ago, held);
-        moving.moved(PROGRESS / 2);
-        moving.moved(PROGRESS / 2);
+        let memory = [HeldMemory::Budget(4 << 20), HeldMemory::Budget(4 << 20)];
+        let [moving, done] = clients(&watches, long_ago, memory);
+        moving.moved(PROGRESS_BYTES / 2);
+        moving.moved(PROGRESS_BYTES / 2);
         done.done();
         watches.sweep(start, AWAITED);
         assert!(!has_ended(&moving) && !has_ended(&done));

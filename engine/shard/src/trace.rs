@@ -3,14 +3,14 @@
 use millrace_latency::{Stage, StageNanos};
 
 /// Number of stages completed when a batch's outcome is known: all before [`Stage::Ack`].
-const TRACED: usize = Stage::Ack as usize;
+const TRACED_STAGES: usize = Stage::Ack as usize;
 
 /// The size of a batch and the time it spent in each stage before its acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     /// Bytes that the producer sent.
     pub len: u32,
-    nanos: [u64; TRACED],
+    nanos: [u64; TRACED_STAGES],
 }
 
 /// The stages of a batch up to its last byte.

@@ -16,7 +16,7 @@ use millrace_client::{
 };
 
 /// The program exits after this long without a record.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of records in a transaction.
 const MAX_RECORDS: usize = 1_000;
@@ -39,13 +39,14 @@ async fn main() -> Result<(), ClientError> {
     let options = TransactionalOptions::new("shouter-1");
     let mut producer = client.transactional_producer(options).await?;
 
-    while let Ok(records) = tokio::time::timeout(QUIET, member.next_batch(MAX_RECORDS)).await {
+    while let Ok(records) = tokio::time::timeout(IDLE_TIMEOUT, member.next_batch(MAX_RECORDS)).await
+    {
         let records = records?;
         let mut transaction = producer.begin().await?;
         for read in &records {
             let value = String::from_utf8_lossy(read.record.value.as_deref().unwrap_or_default());
-            let shout = ProducerRecord::new(value.to_uppercase());
-            transaction.send(&to, shout).await?;
+            let uppercased = ProducerRecord::new(value.to_uppercase());
+            transaction.send(&to, uppercased).await?;
         }
         let committed = match transaction.commit_offsets(&mut member).await {
             Ok(()) => transaction.commit().await,

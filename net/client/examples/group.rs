@@ -13,7 +13,7 @@ use futures_lite::StreamExt as _;
 use millrace_client::{Client, ClientError, ConnectOptions, GroupOptions, OffsetReset, Trust};
 
 /// The program exits after this long without a record.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() -> Result<(), ClientError> {
@@ -30,7 +30,7 @@ async fn main() -> Result<(), ClientError> {
     let mut member = client.group_consumer(options).await?;
     // A `futures` stream. Requesting the next record marks the earlier ones as processed.
     let mut records = member.stream();
-    while let Ok(Some(next)) = tokio::time::timeout(QUIET, records.next()).await {
+    while let Ok(Some(next)) = tokio::time::timeout(IDLE_TIMEOUT, records.next()).await {
         let record = next?.record;
         let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
         println!("{}/{} {value}", record.partition, record.offset);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use millrace_client::{Client, ClientError, ConnectOptions, QueueOptions, Trust};
 
 /// The program exits after this long without a record.
-const QUIET: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() -> Result<(), ClientError> {
@@ -26,7 +26,7 @@ async fn main() -> Result<(), ClientError> {
     let mut queue = client
         .queue_consumer(QueueOptions::new(group).topic(topic))
         .await?;
-    while let Ok(job) = tokio::time::timeout(QUIET, queue.receive()).await {
+    while let Ok(job) = tokio::time::timeout(IDLE_TIMEOUT, queue.receive()).await {
         let job = job?;
         let acknowledgement = match str::from_utf8(job.record.value.as_deref().unwrap_or_default())
         {

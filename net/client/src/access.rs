@@ -99,7 +99,7 @@ impl Client {
     /// `INVALID_REQUEST`.
     pub async fn explain_access(&self, request: AccessAsk) -> Result<Explained, ClientError> {
         match self.call_access(request).await? {
-            AccessTold::Explained(explained) => Ok(explained),
+            AccessTold::Explained(explanation) => Ok(explanation),
             other => Err(unexpected(other)),
         }
     }

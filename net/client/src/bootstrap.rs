@@ -20,9 +20,9 @@ pub(crate) struct Bootstrap {
 
 impl Bootstrap {
     /// Parses `host:port,host,...`.
-    pub(crate) fn list(brokers: &str) -> Result<Vec<Self>, ClientError> {
-        let named = brokers.split(',').map(str::trim);
-        let list: Vec<Self> = named
+    pub(crate) fn parse_list(brokers: &str) -> Result<Vec<Self>, ClientError> {
+        let entries = brokers.split(',').map(str::trim);
+        let list: Vec<Self> = entries
             .filter(|broker| !broker.is_empty())
             .map(Self::from_str)
             .collect::<Result<_, _>>()?;
@@ -51,20 +51,20 @@ impl Bootstrap {
         };
         // The system resolver blocks, and the runtime may have only one thread.
         let (sender, receiver) = oneshot::channel();
-        let wanted = (self.host.clone(), self.port);
-        let look_up = move || {
-            let found = wanted.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
+        let target = (self.host.clone(), self.port);
+        let lookup = move || {
+            let resolved = target.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
             // The caller may have stopped waiting.
-            let _ = sender.send(found);
+            let _ = sender.send(resolved);
         };
         std::thread::Builder::new()
             .name("resolver".to_owned())
-            .spawn(look_up)
+            .spawn(lookup)
             .map_err(|error| unknown(error.to_string()))?;
-        let found = receiver
+        let resolved = receiver
             .await
             .map_err(|_| unknown("the resolver did not respond".to_owned()))?;
-        let mut addresses = found.map_err(|error| unknown(error.to_string()))?;
+        let mut addresses = resolved.map_err(|error| unknown(error.to_string()))?;
         addresses.sort_by_key(|address| !address.is_ipv4());
         addresses.dedup();
         match addresses.is_empty() {
@@ -80,7 +80,7 @@ impl FromStr for Bootstrap {
     /// Parses `host:port`, `host`, `:port`, `[v6]:port`, `[v6]` or a bare IPv6 address. A scheme
     /// prefix, as in Kafka's listeners, is ignored.
     fn from_str(text: &str) -> Result<Self, ClientError> {
-        let wrong = |reason: &str| ClientError::Options {
+        let invalid = |reason: &str| ClientError::Options {
             name: "brokers",
             reason: format!("'{text}' is not a valid broker address: {reason}"),
         };
@@ -99,9 +99,9 @@ impl FromStr for Bootstrap {
             Some(rest) => {
                 let (host, rest) = rest
                     .split_once(']')
-                    .ok_or_else(|| wrong("a ']' is missing"))?;
+                    .ok_or_else(|| invalid("a ']' is missing"))?;
                 host.parse::<Ipv6Addr>()
-                    .map_err(|_| wrong("there is no IPv6 address between [ and ]"))?;
+                    .map_err(|_| invalid("there is no IPv6 address between [ and ]"))?;
                 (host, rest.strip_prefix(':'))
             }
             None => match broker.split_once(':') {
@@ -115,10 +115,10 @@ impl FromStr for Bootstrap {
                 .parse()
                 .ok()
                 .filter(|port| *port != 0)
-                .ok_or_else(|| wrong("the port must be a number from 1 to 65535"))?,
+                .ok_or_else(|| invalid("the port must be a number from 1 to 65535"))?,
         };
         if host.contains(char::is_whitespace) {
-            return Err(wrong("the host must not contain whitespace"));
+            return Err(invalid("the host must not contain whitespace"));
         }
         let host = match host {
             "" | "*" => "localhost",
@@ -137,7 +137,7 @@ impl FromStr for Bootstrap {
 /// [`ClientError::UnknownHost`], [`ClientError::Options`].
 pub async fn broker_addresses(brokers: &str) -> Result<Vec<SocketAddr>, ClientError> {
     let mut addresses = Vec::new();
-    for broker in Bootstrap::list(brokers)? {
+    for broker in Bootstrap::parse_list(brokers)? {
         addresses.extend(broker.resolve().await?);
     }
     Ok(addresses)
@@ -185,20 +185,20 @@ mod tests {
         ] {
             assert!(text.parse::<Bootstrap>().is_err(), "{text}");
         }
-        assert_eq!(Bootstrap::list("a:1, b:2,,c").unwrap().len(), 3);
-        assert!(Bootstrap::list(" , ").is_err());
+        assert_eq!(Bootstrap::parse_list("a:1, b:2,,c").unwrap().len(), 3);
+        assert!(Bootstrap::parse_list(" , ").is_err());
     }
 
     #[tokio::test]
-    async fn addresses_need_no_look_up() {
+    async fn ip_addresses_need_no_lookup() {
         let broker: Bootstrap = "0.0.0.0:7".parse().unwrap();
         let local: SocketAddr = "127.0.0.1:7".parse().unwrap();
         assert_eq!(broker.resolve().await.unwrap(), [local]);
         let broker: Bootstrap = "localhost:7".parse().unwrap();
-        let found = broker.resolve().await.unwrap();
+        let resolved = broker.resolve().await.unwrap();
         assert!(
-            found.iter().all(|address| address.ip().is_loopback()),
-            "{found:?}"
+            resolved.iter().all(|address| address.ip().is_loopback()),
+            "{resolved:?}"
         );
     }
 }

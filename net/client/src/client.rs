@@ -72,18 +72,21 @@ impl Client {
     pub async fn close(self) {
         let shared = self.shared();
         let bound = shared.options.request_timeout;
-        let delivered = shared.outstanding.delivered();
+        let delivered = shared.outstanding.wait_for_delivery();
         if shared.runtime.timeout(bound, delivered).await.is_none() {
             tracing::warn!("the client was closed before all records were sent");
         }
-        let all = self.links.all();
-        all.iter().for_each(|link| link.close());
-        let gone = async {
-            for link in &all {
+        let links = self.links.all();
+        links.iter().for_each(|link| link.close());
+        let all_closed = async {
+            for link in &links {
                 link.closed().await;
             }
         };
-        self.shared().runtime.timeout(CLOSE_TIMEOUT, gone).await;
+        self.shared()
+            .runtime
+            .timeout(CLOSE_TIMEOUT, all_closed)
+            .await;
     }
 
     /// Returns a clone whose consumers, group members and raw consume streams use this isolation
@@ -141,7 +144,7 @@ impl Client {
     /// [`ClientError::Connect`], [`ClientError::CertificateChanged`],
     /// [`ClientError::CertificateUntrusted`], [`ClientError::TrustFile`].
     pub async fn connect(options: ConnectOptions) -> Result<Self, ClientError> {
-        Self::begin(options, Vec::new()).await
+        Self::connect_with(options, Vec::new()).await
     }
 
     /// Connects to the first of these brokers that responds.
@@ -163,11 +166,14 @@ impl Client {
     /// The errors of [`Client::connect`], [`ClientError::UnknownHost`], and
     /// [`ClientError::Options`] if the list is empty or malformed.
     pub async fn connect_to(brokers: &str, options: ConnectOptions) -> Result<Self, ClientError> {
-        Self::begin(options, Bootstrap::list(brokers)?).await
+        Self::connect_with(options, Bootstrap::parse_list(brokers)?).await
     }
 
-    async fn begin(options: ConnectOptions, named: Vec<Bootstrap>) -> Result<Self, ClientError> {
-        let links = Links::connect(Arc::new(Shared::new(options, named))).await?;
+    async fn connect_with(
+        options: ConnectOptions,
+        bootstrap: Vec<Bootstrap>,
+    ) -> Result<Self, ClientError> {
+        let links = Links::connect(Arc::new(Shared::new(options, bootstrap))).await?;
         Ok(Self {
             retry_timeout: links.shared().options.request_timeout,
             links: Arc::new(links),
@@ -210,8 +216,8 @@ impl Client {
     async fn request_metadata(&self, request: &Request) -> Result<Metadata, ClientError> {
         match self.request(request).await? {
             Response::Metadata(metadata) => {
-                let reached = self.links.last_responder().addr();
-                self.shared().learn(&metadata, reached).await;
+                let responder_addr = self.links.last_responder().addr();
+                self.shared().learn(&metadata, responder_addr).await;
                 Ok(metadata)
             }
             other => Err(control::unexpected(other)),
@@ -404,15 +410,17 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn request(&self, request: &Request) -> Result<Response, ClientError> {
-        if !control::repeatable(request) && self.has_others() {
+        if !control::is_idempotent(request) && self.has_other_brokers() {
             // There is only one attempt, so first select a broker that responds. The request reports any error.
             let probe = Request::Metadata {
                 topics: Some(Vec::new()),
             };
             let _ = self.links.request(&probe).await;
         }
-        self.retrying(RetryOn::of(request), || self.links.request(request))
-            .await
+        self.retrying(RetryOn::for_request(request), || {
+            self.links.request(request)
+        })
+        .await
     }
 
     /// Looks up a topic by name.
@@ -430,7 +438,7 @@ impl Client {
             })
     }
 
-    pub(crate) async fn done(&self, request: &Request) -> Result<(), ClientError> {
+    pub(crate) async fn request_done(&self, request: &Request) -> Result<(), ClientError> {
         match self.request(request).await? {
             Response::Done => Ok(()),
             other => Err(control::unexpected(other)),
@@ -442,7 +450,7 @@ impl Client {
     }
 
     /// Replaces the topic id in an error message with the topic name, if the name is known.
-    pub(crate) fn named(&self, log: LogId, error: ClientError) -> ClientError {
+    pub(crate) fn with_topic_name(&self, log: LogId, error: ClientError) -> ClientError {
         let ClientError::Broker { code, message } = error else {
             return error;
         };
@@ -471,26 +479,27 @@ impl Client {
     /// Returns the link to an in-sync replica in this rack, if there is one and the leader is in
     /// another rack.
     pub(crate) async fn replica_in(&self, log: LogId, rack: &str) -> Option<Arc<Link>> {
-        let (near, name) = {
+        let (rack_brokers, name) = {
             let directory = self.shared().directory();
             let name = directory.name(log.topic)?.to_owned();
             (directory.in_rack(rack), name)
         };
-        if near.is_empty() {
+        if rack_brokers.is_empty() {
             return None;
         }
         let described = self.without_retries().describe_topic(&name).await.ok()?;
         let partition = usize::try_from(log.partition.0).ok()?;
-        let held = described.partitions.get(partition)?;
-        if held
+        let partition_metadata = described.partitions.get(partition)?;
+        if partition_metadata
             .leader
             .broker
-            .is_some_and(|leader| near.contains(&leader))
+            .is_some_and(|leader| rack_brokers.contains(&leader))
         {
             return None;
         }
-        let replicas = held.replicas.iter();
-        let replicas = replicas.filter(|id| near.contains(id) && held.in_sync.contains(id));
+        let replicas = partition_metadata.replicas.iter();
+        let replicas = replicas
+            .filter(|id| rack_brokers.contains(id) && partition_metadata.in_sync.contains(id));
         let replicas: Vec<_> = replicas.copied().collect();
         // Spread partitions across the candidate replicas.
         let chosen = partition.checked_rem(replicas.len())?;
@@ -511,39 +520,39 @@ impl Client {
     {
         let attempt = || async {
             self.without_retries().metadata(Some(&[])).await?;
-            let mut all = Vec::new();
+            let mut results = Vec::new();
             for link in self.links.candidates() {
-                all.extend(list(link).await?);
+                results.extend(list(link).await?);
             }
-            Ok(all)
+            Ok(results)
         };
         self.retrying(RetryOn::Failover, attempt).await
     }
 
     /// Returns whether more than one serving broker is known.
-    pub(crate) fn has_others(&self) -> bool {
-        self.shared().directory().has_others()
+    pub(crate) fn has_other_brokers(&self) -> bool {
+        self.shared().directory().has_other_brokers()
     }
 
     /// Polls the metadata and resolves when `link` no longer leads to the partition's leader. Never
     /// resolves for a single broker.
-    pub(crate) async fn led_elsewhere(&self, log: LogId, link: &Arc<Link>) {
+    pub(crate) async fn leader_changed(&self, log: LogId, link: &Arc<Link>) {
         self.poll_leader(log, link, || self.check_leader(log)).await;
     }
 
-    /// As [`Self::led_elsewhere`], with the given lookup.
+    /// As [`Self::leader_changed`], with the given lookup.
     pub(crate) async fn poll_leader<F: Future>(
         &self,
         log: LogId,
         link: &Arc<Link>,
-        look_up: impl Fn() -> F,
+        lookup: impl Fn() -> F,
     ) {
-        if !self.has_others() {
+        if !self.has_other_brokers() {
             return std::future::pending().await;
         }
         loop {
             self.shared().runtime.sleep(SILENCE).await;
-            look_up().await;
+            lookup().await;
             if !Arc::ptr_eq(&self.link(log), link) {
                 return;
             }
@@ -568,8 +577,8 @@ impl Client {
                 {
                     unknown += 1
                 }
-                Err(error) if retries.allow(&error) => {}
-                done => return done.map_err(|error| self.named(log, error)),
+                Err(error) if retries.should_retry(&error) => {}
+                done => return done.map_err(|error| self.with_topic_name(log, error)),
             }
             if self.request_leader(log).await != Ok(true) {
                 retries.pause().await;
@@ -589,7 +598,7 @@ impl Client {
     /// Requests the metadata of a partition's topic. Returns whether the leader or
     /// its epoch changed.
     pub(crate) async fn request_leader(&self, log: LogId) -> Result<bool, ClientError> {
-        let (known, name) = {
+        let (cached, name) = {
             let directory = self.shared().directory();
             let name = directory.name(log.topic).map(str::to_owned);
             (directory.leader(log), name)
@@ -599,6 +608,6 @@ impl Client {
             Some(name) => client.metadata(Some(&[name])).await?,
             None => client.metadata(None).await?,
         };
-        Ok(self.shared().directory().leader(log) != known)
+        Ok(self.shared().directory().leader(log) != cached)
     }
 }

@@ -21,10 +21,12 @@ pub(crate) async fn request(link: &Link, request: &Request) -> Result<Response, 
     loop {
         let connection = link.connection().await?;
         match exchange(link.remote(), &connection, request).await {
-            Err(ClientError::Disconnected { .. }) if repeatable(request) && attempt < ATTEMPTS => {
+            Err(ClientError::Disconnected { .. })
+                if is_idempotent(request) && attempt < ATTEMPTS =>
+            {
                 attempt += 1;
             }
-            responded => return responded,
+            result => return result,
         }
     }
 }
@@ -36,11 +38,11 @@ pub(crate) async fn exchange(
     request: &Request,
 ) -> Result<Response, ClientError> {
     let after = remote.options.request_timeout;
-    let responded = remote
+    let result = remote
         .runtime
-        .timeout(after, converse(remote, connection, request))
+        .timeout(after, round_trip(remote, connection, request))
         .await;
-    match responded.unwrap_or(Err(ClientError::TimedOut {
+    match result.unwrap_or(Err(ClientError::TimedOut {
         what: "the request",
         after,
     }))? {
@@ -56,7 +58,7 @@ pub(crate) fn unexpected(response: Response) -> ClientError {
     ClientError::Protocol(format!("{text} does not match the request"))
 }
 
-async fn converse(
+async fn round_trip(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
     request: &Request,
@@ -87,7 +89,7 @@ async fn converse(
     }
 }
 
-pub(crate) fn repeatable(request: &Request) -> bool {
+pub(crate) fn is_idempotent(request: &Request) -> bool {
     match request {
         Request::Metadata { .. }
         | Request::MetadataAfter { .. }

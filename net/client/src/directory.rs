@@ -43,45 +43,45 @@ pub(crate) struct ShardAddress {
 }
 
 impl Directory {
-    /// Merges a metadata response from the broker at `reached`.
-    pub(crate) fn learn(&mut self, metadata: &Metadata, reached: SocketAddr, hosts: &Hosts) {
+    /// Merges a metadata response from the broker at `responder_addr`.
+    pub(crate) fn learn(&mut self, metadata: &Metadata, responder_addr: SocketAddr, hosts: &Hosts) {
         for broker in &metadata.brokers {
             let address = broker
                 .address
                 .as_ref()
-                .and_then(|it| hosts.address(it, reached));
-            let own = (broker.id == metadata.broker).then_some(reached);
-            let Some(addr) = own.or(address) else {
+                .and_then(|it| hosts.address(it, responder_addr));
+            let connected_addr = (broker.id == metadata.broker).then_some(responder_addr);
+            let Some(addr) = connected_addr.or(address) else {
                 continue;
             };
-            let known = BrokerEntry {
+            let entry = BrokerEntry {
                 addr,
                 host: broker.address.as_ref().map(|(host, _)| host.clone()),
                 shards: count(broker.shards),
                 serves: broker.serves,
                 rack: broker.rack.clone(),
             };
-            self.brokers.insert(broker.id, known);
+            self.brokers.insert(broker.id, entry);
         }
         let before = self.brokers.remove(&metadata.broker);
         let (host, rack) = before.map_or((None, None), |before| (before.host, before.rack));
-        let known = BrokerEntry {
-            addr: reached,
+        let entry = BrokerEntry {
+            addr: responder_addr,
             host,
             shards: count(metadata.shards),
             serves: true,
             rack,
         };
-        self.brokers.insert(metadata.broker, known);
+        self.brokers.insert(metadata.broker, entry);
         let registered = |id: &BrokerId| metadata.brokers.iter().any(|broker| broker.id == *id);
         self.brokers
             .retain(|id, _| *id == metadata.broker || registered(id));
         for topic in &metadata.topics {
-            self.learn_topic(topic);
+            self.update_topic(topic);
         }
     }
 
-    fn learn_topic(&mut self, topic: &Topic) {
+    fn update_topic(&mut self, topic: &Topic) {
         self.names.insert(topic.id, topic.name.clone());
         if topic.name == GROUP_OFFSETS_TOPIC {
             self.coordinators = Some((topic.id, topic.partitions()));
@@ -89,26 +89,26 @@ impl Directory {
         for (partition, leader) in (0..).map(PartitionId).zip(&topic.leaders) {
             let topic = topic.id;
             let log = LogId { topic, partition };
-            let known = self.leaders.entry(log).or_insert(*leader);
-            if leader.epoch >= known.epoch {
-                *known = *leader;
+            let cached = self.leaders.entry(log).or_insert(*leader);
+            if leader.epoch >= cached.epoch {
+                *cached = *leader;
             }
         }
     }
 
     /// Returns the shard that serves a partition, if known.
-    pub(crate) fn place(&self, log: LogId) -> Option<ShardAddress> {
+    pub(crate) fn leader_address(&self, log: LogId) -> Option<ShardAddress> {
         let broker = self.leaders.get(&log)?.broker?;
         self.address_at(broker, log)
     }
 
     /// Returns the shard that would serve a partition on this broker.
     pub(crate) fn address_at(&self, broker: BrokerId, log: LogId) -> Option<ShardAddress> {
-        let known = self.brokers.get(&broker)?;
+        let entry = self.brokers.get(&broker)?;
         Some(ShardAddress {
             broker,
-            addr: known.addr,
-            shard: log.shard(known.shards),
+            addr: entry.addr,
+            shard: log.shard(entry.shards),
         })
     }
 
@@ -120,13 +120,13 @@ impl Directory {
 
     /// Returns a broker's shard count.
     pub(crate) fn shards(&self, broker: BrokerId) -> ShardCount {
-        let known = self.brokers.get(&broker);
-        known.map_or(ShardCount::MIN, |known| known.shards)
+        let entry = self.brokers.get(&broker);
+        entry.map_or(ShardCount::MIN, |entry| entry.shards)
     }
 
     /// Returns whether more than one broker is serving. Called often, so it does not allocate.
-    pub(crate) fn has_others(&self) -> bool {
-        self.brokers.values().filter(|known| known.serves).count() > 1
+    pub(crate) fn has_other_brokers(&self) -> bool {
+        self.brokers.values().filter(|entry| entry.serves).count() > 1
     }
 
     /// Returns whether several brokers are known, even if some of them are fenced.
@@ -136,23 +136,23 @@ impl Directory {
 
     /// Returns the serving brokers and their addresses.
     pub(crate) fn serving(&self) -> Vec<(BrokerId, SocketAddr)> {
-        let serving = self.brokers.iter().filter(|(_, known)| known.serves);
-        let mut serving: Vec<_> = serving.map(|(id, known)| (*id, known.addr)).collect();
+        let serving = self.brokers.iter().filter(|(_, entry)| entry.serves);
+        let mut serving: Vec<_> = serving.map(|(id, entry)| (*id, entry.addr)).collect();
         serving.sort_unstable();
         serving
     }
 
     /// Returns the advertised host name of the broker at this address.
     pub(crate) fn host(&self, addr: SocketAddr) -> Option<String> {
-        let mut known = self.brokers.values();
-        known.find(|known| known.addr == addr)?.host.clone()
+        let mut brokers = self.brokers.values();
+        brokers.find(|brokers| brokers.addr == addr)?.host.clone()
     }
 
     /// Returns the serving brokers in a rack.
     pub(crate) fn in_rack(&self, rack: &str) -> Vec<BrokerId> {
-        let stands_here = |known: &BrokerEntry| known.serves && known.rack.as_deref() == Some(rack);
-        let near = self.brokers.iter().filter(|(_, known)| stands_here(known));
-        near.map(|(id, _)| *id).collect()
+        let is_in_rack = |entry: &BrokerEntry| entry.serves && entry.rack.as_deref() == Some(rack);
+        let rack_brokers = self.brokers.iter().filter(|(_, entry)| is_in_rack(entry));
+        rack_brokers.map(|(id, _)| *id).collect()
     }
 
     /// Returns the log of a group's coordinator, or `None` if the offsets topic is not known yet.
@@ -219,7 +219,7 @@ mod tests {
         }
     }
 
-    fn reached() -> SocketAddr {
+    fn responder_addr() -> SocketAddr {
         "10.0.0.1:1".parse().unwrap()
     }
 
@@ -228,11 +228,14 @@ mod tests {
         let mut directory = Directory::default();
         directory.learn(
             &metadata(&[leader(Some(1), 1), leader(Some(2), 1)]),
-            reached(),
+            responder_addr(),
             &Hosts::default(),
         );
-        assert_eq!(directory.place(log(0)).unwrap().addr, reached());
-        let other = directory.place(log(1)).unwrap();
+        assert_eq!(
+            directory.leader_address(log(0)).unwrap().addr,
+            responder_addr()
+        );
+        let other = directory.leader_address(log(1)).unwrap();
         assert_eq!(other.addr, SocketAddr::from(([127, 0, 0, 1], 2)));
         assert_eq!(other.shard, log(1).shard(ShardCount::new(2).unwrap()));
         let serving: Vec<_> = directory.serving().iter().map(|(id, _)| id.0).collect();
@@ -246,17 +249,24 @@ mod tests {
         let mut directory = Directory::default();
         directory.learn(
             &metadata(&[leader(Some(2), 5)]),
-            reached(),
+            responder_addr(),
             &Hosts::default(),
         );
         directory.learn(
             &metadata(&[leader(Some(1), 4)]),
-            reached(),
+            responder_addr(),
             &Hosts::default(),
         );
-        assert_eq!(directory.place(log(0)).unwrap().broker, BrokerId(2));
-        directory.learn(&metadata(&[leader(None, 6)]), reached(), &Hosts::default());
-        assert_eq!(directory.place(log(0)), None);
+        assert_eq!(
+            directory.leader_address(log(0)).unwrap().broker,
+            BrokerId(2)
+        );
+        directory.learn(
+            &metadata(&[leader(None, 6)]),
+            responder_addr(),
+            &Hosts::default(),
+        );
+        assert_eq!(directory.leader_address(log(0)), None);
         assert_eq!(directory.leader(log(0)), Some((None, LeaderEpoch(6))));
     }
 }

@@ -177,11 +177,11 @@ impl ClientError {
 
     /// Returns whether the partition is permanently gone. A recreated topic has a different id.
     pub(crate) fn is_gone(&self) -> bool {
-        let gone = [
+        let deleted_codes = [
             ErrorCode::UnknownTopicId,
             ErrorCode::UnknownTopicOrPartition,
         ];
-        matches!(self, Self::Broker { code, .. } if gone.contains(code))
+        matches!(self, Self::Broker { code, .. } if deleted_codes.contains(code))
     }
 
     pub(crate) fn rejected(code: ErrorCode, message: impl Into<String>) -> Self {

@@ -56,26 +56,26 @@ impl Hosts {
     /// Looks up the names of all brokers except the responding one, concurrently.
     pub(crate) async fn refresh(&self, metadata: &Metadata, runtime: &Runtime) {
         for (mut name, wait) in self.start_lookups(metadata, runtime.now()) {
-            let left = (name.started + wait).saturating_duration_since(runtime.now());
-            if name.is_running() && !left.is_zero() {
+            let remaining = (name.started + wait).saturating_duration_since(runtime.now());
+            if name.is_running() && !remaining.is_zero() {
                 let ended = async { while name.addresses.changed().await.is_ok() {} };
-                runtime.timeout(left, ended).await;
+                runtime.timeout(remaining, ended).await;
             }
         }
     }
 
-    /// Returns the known address of a host. It prefers the address family of `reached`, because
+    /// Returns the known address of a host. It prefers the address family of `responder_addr`, because
     /// the brokers of a cluster usually listen on the same one.
     pub(crate) fn address(
         &self,
         (host, port): &(String, u16),
-        reached: SocketAddr,
+        responder_addr: SocketAddr,
     ) -> Option<SocketAddr> {
         if let Ok(ip) = host.parse() {
             return Some(SocketAddr::new(ip, *port));
         }
         let addresses = self.names().get(host)?.addresses.borrow().clone()?;
-        let is_other_family = |it: &SocketAddr| it.is_ipv4() != reached.is_ipv4();
+        let is_other_family = |it: &SocketAddr| it.is_ipv4() != responder_addr.is_ipv4();
         let mut address = addresses.into_iter().min_by_key(is_other_family)?;
         address.set_port(*port);
         Some(address)
@@ -101,8 +101,8 @@ impl Hosts {
             let name = match names.remove(host) {
                 Some(name) if name.is_running() || now < name.started + REFRESH_INTERVAL => name,
                 before => {
-                    let known = before.and_then(|it| it.addresses.borrow().clone());
-                    self.look_up(host.clone(), known, now)
+                    let cached = before.and_then(|it| it.addresses.borrow().clone());
+                    self.start_lookup(host.clone(), cached, now)
                 }
             };
             let wait = match broker.serves && name.addresses.borrow().is_none() {
@@ -115,15 +115,20 @@ impl Hosts {
         waits
     }
 
-    fn look_up(&self, host: String, known: Option<Vec<SocketAddr>>, started: Instant) -> Name {
-        let (sender, addresses) = watch::channel(known);
+    fn start_lookup(
+        &self,
+        host: String,
+        cached: Option<Vec<SocketAddr>>,
+        started: Instant,
+    ) -> Name {
+        let (sender, addresses) = watch::channel(cached);
         let lookup = self.lookup;
         let work = move || match lookup(&host) {
-            Ok(found) => drop(sender.send_replace(Some(found))),
+            Ok(resolved) => drop(sender.send_replace(Some(resolved))),
             Err(error) => {
                 tracing::debug!(host, %error, "cannot resolve the host name of a broker");
-                sender.send_modify(|known| {
-                    known.get_or_insert_default();
+                sender.send_modify(|cached| {
+                    cached.get_or_insert_default();
                 });
             }
         };
@@ -187,14 +192,14 @@ mod tests {
             ..Hosts::default()
         };
         let runtime = Runtime::new(RuntimeKind::Tokio);
-        let known = |reached| hosts.address(&advertised, address(reached));
+        let cached_address = |responder_addr| hosts.address(&advertised, address(responder_addr));
 
         // The answer comes from the executor's only thread.
-        let both = vec![address("[fd00::2]:0"), address("10.0.0.2:0")];
-        let response = async { RESPONSES.0.send(Ok(both)).unwrap() };
+        let dual_stack = vec![address("[fd00::2]:0"), address("10.0.0.2:0")];
+        let response = async { RESPONSES.0.send(Ok(dual_stack)).unwrap() };
         futures_lite::future::zip(hosts.refresh(&metadata, &runtime), response).await;
-        assert_eq!(known("10.0.0.1:1"), Some(address("10.0.0.2:7")));
-        assert_eq!(known("[fd00::1]:1"), Some(address("[fd00::2]:7")));
+        assert_eq!(cached_address("10.0.0.1:1"), Some(address("10.0.0.2:7")));
+        assert_eq!(cached_address("[fd00::1]:1"), Some(address("[fd00::2]:7")));
 
         runtime.sleep(REFRESH_INTERVAL).await;
         hosts.refresh(&metadata, &runtime).await;
@@ -206,10 +211,10 @@ mod tests {
         while hosts.names()["two"].is_running() {
             runtime.sleep(REFRESH_WAIT).await;
         }
-        assert_eq!(known("10.0.0.1:1"), Some(address("10.0.0.2:7")));
+        assert_eq!(cached_address("10.0.0.1:1"), Some(address("10.0.0.2:7")));
 
         RESPONSES.0.send(Ok(vec![address("10.0.0.3:0")])).unwrap();
-        while known("10.0.0.1:1") != Some(address("10.0.0.3:7")) {
+        while cached_address("10.0.0.1:1") != Some(address("10.0.0.3:7")) {
             hosts.refresh(&metadata, &runtime).await;
             runtime.sleep(REFRESH_WAIT).await;
         }

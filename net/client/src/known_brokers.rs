@@ -50,14 +50,14 @@ impl KnownBrokers {
     /// [`ClientError::TrustFile`] if the file cannot be read or a line is malformed.
     pub fn list(&self) -> Result<Vec<KnownBroker>, ClientError> {
         let content = read(&self.0)?;
-        let known = pins(&content).map(|pin| {
-            let (broker, pin) = pin.map_err(|error| in_line(&self.0, error))?;
+        let brokers = pins(&content).map(|pin| {
+            let (broker, pin) = pin.map_err(|error| line_error(&self.0, error))?;
             Ok(KnownBroker {
                 broker: broker.to_owned(),
                 fingerprint: pin.fingerprint,
             })
         });
-        known.collect()
+        brokers.collect()
     }
 
     /// Removes the pins of these addresses, so that each broker's next certificate is trusted.
@@ -67,14 +67,14 @@ impl KnownBrokers {
     /// [`ClientError::TrustFile`] if the file cannot be read or written.
     pub fn forget(&self, brokers: &[String]) -> Result<usize, ClientError> {
         let mut forgotten = 0;
-        change(&self.0, |content| {
+        update(&self.0, |content| {
             let is_one = |line: &str| {
                 let broker = line.split_whitespace().next();
-                broker.is_some_and(|broker| brokers.iter().any(|named| named == broker))
+                broker.is_some_and(|broker| brokers.iter().any(|candidate| candidate == broker))
             };
             forgotten = content.lines().filter(|line| is_one(line)).count();
-            let kept = content.lines().filter(|line| !is_one(line));
-            (forgotten > 0).then(|| kept.flat_map(|line| [line, "\n"]).collect())
+            let retained = content.lines().filter(|line| !is_one(line));
+            (forgotten > 0).then(|| retained.flat_map(|line| [line, "\n"]).collect())
         })?;
         Ok(forgotten)
     }
@@ -82,10 +82,10 @@ impl KnownBrokers {
 
 /// Returns this broker's pin, if any.
 pub(crate) fn find(file: &Path, broker: &str) -> Result<Option<Pin>, ClientError> {
-    find_in(&read(file)?, broker).map_err(|error| in_line(file, error))
+    find_in(&read(file)?, broker).map_err(|error| line_error(file, error))
 }
 
-fn in_line(file: &Path, (line, reason): Unreadable) -> ClientError {
+fn line_error(file: &Path, (line, reason): LineError) -> ClientError {
     ClientError::TrustFile {
         file: file.to_owned(),
         reason: format!("line {line}: {reason}"),
@@ -94,7 +94,7 @@ fn in_line(file: &Path, (line, reason): Unreadable) -> ClientError {
 
 /// Pins a broker that has no line yet.
 pub(crate) fn add(file: &Path, broker: &str, fingerprint: &[u8; 32]) -> Result<(), ClientError> {
-    change(file, |content| {
+    update(file, |content| {
         // A malformed line may be this broker's pin, so never override it.
         matches!(find_in(content, broker), Ok(None)).then(|| with_pin(content, broker, fingerprint))
     })
@@ -106,7 +106,7 @@ pub(crate) fn replace(
     broker: &str,
     fingerprint: &[u8; 32],
 ) -> Result<(), ClientError> {
-    change(file, |content| {
+    update(file, |content| {
         let others = content
             .lines()
             .filter(|line| line.split_whitespace().next() != Some(broker));
@@ -124,7 +124,7 @@ fn with_pin(content: &str, broker: &str, fingerprint: &[u8; 32]) -> String {
 }
 
 /// Replaces the file's content with the result of `edit`, unless that is `None`.
-fn change(file: &Path, edit: impl FnOnce(&str) -> Option<String>) -> Result<(), ClientError> {
+fn update(file: &Path, edit: impl FnOnce(&str) -> Option<String>) -> Result<(), ClientError> {
     let file_error = |error: io::Error| ClientError::TrustFile {
         file: file.to_owned(),
         reason: error.to_string(),
@@ -132,7 +132,7 @@ fn change(file: &Path, edit: impl FnOnce(&str) -> Option<String>) -> Result<(), 
     if let Some(directory) = file.parent().filter(|path| !path.as_os_str().is_empty()) {
         fs::create_dir_all(directory).map_err(file_error)?;
     }
-    let lock = create(&beside(file, "lock")).map_err(file_error)?;
+    let lock = create(&sibling_path(file, "lock")).map_err(file_error)?;
     lock.lock().map_err(file_error)?;
     match edit(&read(file)?) {
         Some(content) => write(file, &content).map_err(file_error),
@@ -141,7 +141,7 @@ fn change(file: &Path, edit: impl FnOnce(&str) -> Option<String>) -> Result<(), 
 }
 
 fn write(file: &Path, content: &str) -> io::Result<()> {
-    let new = beside(file, "new");
+    let new = sibling_path(file, "new");
     let mut written = create(&new)?;
     written.set_len(0)?;
     written.write_all(content.as_bytes())?;
@@ -158,7 +158,7 @@ fn create(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-fn beside(file: &Path, suffix: &str) -> PathBuf {
+fn sibling_path(file: &Path, suffix: &str) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".");
     name.push(suffix);
@@ -178,10 +178,10 @@ fn read(file: &Path) -> Result<String, ClientError> {
 }
 
 /// A line number, starting at 1, and the parse error.
-type Unreadable = (usize, &'static str);
+type LineError = (usize, &'static str);
 
 /// Finds a broker's pin. A malformed line is an error because it may be that pin.
-fn find_in(content: &str, broker: &str) -> Result<Option<Pin>, Unreadable> {
+fn find_in(content: &str, broker: &str) -> Result<Option<Pin>, LineError> {
     for pin in pins(content) {
         let (host, pin) = pin?;
         if host == broker {
@@ -192,7 +192,7 @@ fn find_in(content: &str, broker: &str) -> Result<Option<Pin>, Unreadable> {
 }
 
 /// Parses each line into a broker and its pin.
-fn pins(content: &str) -> impl Iterator<Item = Result<(&str, Pin), Unreadable>> {
+fn pins(content: &str) -> impl Iterator<Item = Result<(&str, Pin), LineError>> {
     let lines = (1..).zip(content.lines().map(str::trim));
     let lines = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
     lines.map(|(line, text)| {
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pin_is_found_again_with_its_line() {
+    fn find_returns_the_pin_and_its_line() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("deeper/known_brokers");
         assert_eq!(find(&file, "127.0.0.1:1").unwrap(), None);
@@ -249,22 +249,28 @@ mod tests {
     fn pins_are_listed_replaced_and_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("known_brokers");
-        let known = KnownBrokers::in_file(&file);
-        assert_eq!(known.list().unwrap(), []);
-        assert_eq!(known.forget(&["a:1".to_owned()]).unwrap(), 0);
+        let known_brokers = KnownBrokers::in_file(&file);
+        assert_eq!(known_brokers.list().unwrap(), []);
+        assert_eq!(known_brokers.forget(&["a:1".to_owned()]).unwrap(), 0);
         fs::write(&file, format!("# mine\na:1 sha256:{}", "01".repeat(32))).unwrap();
         add(&file, "b:1", &[2; 32]).unwrap();
         replace(&file, "a:1", &[3; 32]).unwrap();
-        let all = |known: &KnownBrokers| -> Vec<(String, u8)> {
-            let list = known.list().unwrap().into_iter();
-            list.map(|one| (one.broker, one.fingerprint[0])).collect()
+        let entries = |known_brokers: &KnownBrokers| -> Vec<(String, u8)> {
+            let list = known_brokers.list().unwrap().into_iter();
+            list.map(|entry| (entry.broker, entry.fingerprint[0]))
+                .collect()
         };
-        assert_eq!(all(&known), [("b:1".to_owned(), 2), ("a:1".to_owned(), 3)]);
         assert_eq!(
-            known.forget(&["b:1".to_owned(), "c:1".to_owned()]).unwrap(),
+            entries(&known_brokers),
+            [("b:1".to_owned(), 2), ("a:1".to_owned(), 3)]
+        );
+        assert_eq!(
+            known_brokers
+                .forget(&["b:1".to_owned(), "c:1".to_owned()])
+                .unwrap(),
             1
         );
-        assert_eq!(all(&known), [("a:1".to_owned(), 3)]);
+        assert_eq!(entries(&known_brokers), [("a:1".to_owned(), 3)]);
         assert!(fs::read_to_string(&file).unwrap().starts_with("# mine\n"));
     }
 

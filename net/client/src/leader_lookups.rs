@@ -31,10 +31,10 @@ impl Client {
     /// Refreshes a partition's leader after a rejection or a timeout. Returns whether the leader or
     /// its epoch changed.
     pub(crate) async fn find_leader(&self, log: LogId) -> Result<bool, ClientError> {
-        let known = self.shared().directory().leader(log);
+        let cached = self.shared().directory().leader(log);
         let now = self.shared().runtime.now();
         self.look_up_unless(log, |last| last.started >= now).await?;
-        Ok(self.shared().directory().leader(log) != known)
+        Ok(self.shared().directory().leader(log) != cached)
     }
 
     /// Refreshes the leader of a partition whose broker is silent, unless that was just done. A

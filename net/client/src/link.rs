@@ -14,7 +14,7 @@ use crate::bootstrap::Bootstrap;
 use crate::directory::{Directory, ShardAddress};
 use crate::hosts::Hosts;
 use crate::leader_lookups::LeaderLookups;
-use crate::login::{self, KnownKeys};
+use crate::login::{self, KeyCache};
 use crate::producer::Outstanding;
 use crate::runtime::{Either, Runtime, race};
 use crate::socket::UnreachableSender;
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     /// The bootstrap brokers; empty if the client was given a socket address.
     pub(crate) bootstrap: Vec<Bootstrap>,
     pub(crate) outstanding: Outstanding,
-    pub(crate) login_keys: KnownKeys,
+    pub(crate) login_keys: KeyCache,
     pub(crate) leader_lookups: LeaderLookups,
     directory: std::sync::Mutex<Directory>,
     hosts: Hosts,
@@ -47,23 +47,28 @@ impl Shared {
             runtime,
             bootstrap,
             outstanding: Outstanding::default(),
-            login_keys: KnownKeys::default(),
+            login_keys: KeyCache::default(),
             leader_lookups: LeaderLookups::default(),
             directory: std::sync::Mutex::default(),
             hosts: Hosts::default(),
         }
     }
 
-    /// Resolves the host names in a metadata response from the broker at `reached`, and merges the
+    /// Resolves the host names in a metadata response from the broker at `responder_addr`, and merges the
     /// response into the cache.
-    pub(crate) async fn learn(&self, metadata: &millrace_wire::Metadata, reached: SocketAddr) {
+    pub(crate) async fn learn(
+        &self,
+        metadata: &millrace_wire::Metadata,
+        responder_addr: SocketAddr,
+    ) {
         self.hosts.refresh(metadata, &self.runtime).await;
-        self.directory().learn(metadata, reached, &self.hosts);
+        self.directory()
+            .learn(metadata, responder_addr, &self.hosts);
     }
 
     /// Returns the host names that a certificate for this address may have.
     fn hosts(&self, addr: SocketAddr) -> Vec<String> {
-        let typed = self.bootstrap.iter().map(|named| named.host.clone());
+        let typed = self.bootstrap.iter().map(|broker| broker.host.clone());
         typed.chain(self.directory().host(addr)).collect()
     }
 
@@ -236,9 +241,9 @@ impl Link {
             login::log_in(&self.remote, &connection, credentials).await?;
         }
         if let Some(client_id) = &self.remote.options.client_id {
-            self.introduce(&connection, client_id).await?;
+            self.send_client_id(&connection, client_id).await?;
         }
-        self.greet(&connection).await?;
+        self.fetch_broker_info(&connection).await?;
         let watch = self.watch(&connection, endpoint, &rejections)?;
         Ok((connection, watch))
     }
@@ -254,11 +259,11 @@ impl Link {
         let check = CertificateCheck::new(&options.trust, broker, hosts)?;
         let failed = |reason: String| ClientError::Connect { broker, reason };
         let name = broker.ip().to_string();
-        let mut rejected = rejections.later();
+        let mut rejected = rejections.subscribe();
         let connecting = endpoint
             .connect_with(self.client_config(&check), broker, &name)
             .map_err(|error| failed(error.to_string()))?;
-        let responded = self
+        let result = self
             .remote
             .runtime
             .timeout(
@@ -266,7 +271,7 @@ impl Link {
                 race(connecting, rejected.notified()),
             )
             .await;
-        let connection = match responded {
+        let connection = match result {
             Some(Either::Left(Ok(connection))) => connection,
             Some(Either::Left(Err(error))) => {
                 return Err(check
@@ -283,12 +288,12 @@ impl Link {
                 )));
             }
         };
-        check.accepted()?;
+        check.pin_accepted()?;
         Ok(connection)
     }
 
     /// Sends the client id. An older broker that does not support the request is used without it.
-    async fn introduce(
+    async fn send_client_id(
         &self,
         connection: &quinn::Connection,
         client_id: &str,
@@ -307,14 +312,14 @@ impl Link {
     }
 
     /// Fetches the broker's id and shard count, which a restart may have changed.
-    async fn greet(&self, connection: &quinn::Connection) -> Result<(), ClientError> {
+    async fn fetch_broker_info(&self, connection: &quinn::Connection) -> Result<(), ClientError> {
         let request = Request::Metadata {
             topics: Some(Vec::new()),
         };
         match control::exchange(&self.remote, connection, &request).await? {
             Response::Metadata(metadata) => {
-                let reached = metadata.connected_shard;
-                let wanted = self.shard.get_or_init(|| reached);
+                let connected_shard = metadata.connected_shard;
+                let target_shard = self.shard.get_or_init(|| connected_shard);
                 let broker = metadata.broker;
                 if *self.broker.get_or_init(|| broker) != broker {
                     let reason = format!("a different broker ({broker}) responded at this address");
@@ -322,7 +327,7 @@ impl Link {
                     return Err(ClientError::Connect { broker, reason });
                 }
                 self.remote.learn(&metadata, self.addr()).await;
-                tracing::debug!(%broker, %wanted, landed = %reached, "connected");
+                tracing::debug!(%broker, wanted = %target_shard, landed = %connected_shard, "connected");
                 Ok(())
             }
             other => Err(control::unexpected(other)),
@@ -368,8 +373,8 @@ impl Link {
             config: self.client_config(&check),
             broker: self.addr(),
         };
-        let (connection, rejected) = (connection.clone(), rejections.later());
-        Ok(Watch::begin(&remote.runtime, connection, rejected, probe))
+        let (connection, rejected) = (connection.clone(), rejections.subscribe());
+        Ok(Watch::start(&remote.runtime, connection, rejected, probe))
     }
 
     fn client_config(&self, check: &Arc<CertificateCheck>) -> quinn::ClientConfig {
@@ -379,12 +384,12 @@ impl Link {
         config.transport_config(transport::config(
             &self.remote.options,
             self.addr(),
-            self.remote.directory().has_others(),
+            self.remote.directory().has_other_brokers(),
         ));
         let address = self.broker().zip(self.shard());
         let shards = |broker| self.remote.directory().shards(broker);
-        let aim = address.map(|(broker, shard)| (shard, shards(broker)));
-        config.initial_dst_cid_provider(Arc::new(move || match aim {
+        let target = address.map(|(broker, shard)| (shard, shards(broker)));
+        config.initial_dst_cid_provider(Arc::new(move || match target {
             Some((shard, shards)) => transport::steered_id(shard.0, shards.get()),
             None => transport::random_id(),
         }));

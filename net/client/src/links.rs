@@ -31,7 +31,7 @@ pub(crate) struct Links {
 #[derive(Debug)]
 struct State {
     /// The link that responded last, used for requests that any shard can serve.
-    any: Arc<Link>,
+    last_responder: Arc<Link>,
     /// Fallback links to other brokers, not tied to a shard.
     others: Vec<Arc<Link>>,
     by_address: HashMap<ShardAddress, Arc<Link>>,
@@ -47,12 +47,12 @@ impl Links {
     /// Connects to the first bootstrap broker that responds, or to the address in the options if
     /// there is no bootstrap list.
     pub(crate) async fn connect(shared: Arc<Shared>) -> Result<Self, ClientError> {
-        let any = match shared.bootstrap.is_empty() {
-            true => reach(&shared, shared.options.broker).await?,
+        let last_responder = match shared.bootstrap.is_empty() {
+            true => connect_to(&shared, shared.options.broker).await?,
             false => first_of(&shared, &[]).await?,
         };
         let state = State {
-            any,
+            last_responder,
             others: Vec::new(),
             by_address: HashMap::new(),
         };
@@ -70,7 +70,7 @@ impl Links {
     pub(crate) fn all(&self) -> Vec<Arc<Link>> {
         let state = self.state();
         let links = state.by_address.values().chain(&state.others);
-        links.chain([&state.any]).cloned().collect()
+        links.chain([&state.last_responder]).cloned().collect()
     }
 
     /// Returns the link to the leader's shard for a partition. If the leader is unknown, returns
@@ -79,12 +79,12 @@ impl Links {
         let mut state = self.state();
         let address = {
             let directory = self.shared.directory();
-            let home = || directory.address_at(state.any.broker()?, log);
-            directory.place(log).or_else(home)
+            let fallback = || directory.address_at(state.last_responder.broker()?, log);
+            directory.leader_address(log).or_else(fallback)
         };
         match address {
             Some(address) => self.link_to(&mut state, address),
-            None => Arc::clone(&state.any),
+            None => Arc::clone(&state.last_responder),
         }
     }
 
@@ -95,14 +95,16 @@ impl Links {
 
     fn link_to(&self, state: &mut State, address: ShardAddress) -> Arc<Link> {
         let State {
-            any, by_address, ..
+            last_responder,
+            by_address,
+            ..
         } = state;
         let link = by_address.entry(address).or_insert_with(|| {
             // Reuse the general link if it is connected to this shard.
-            let reached =
-                any.broker() == Some(address.broker) && any.shard() == Some(address.shard);
-            match reached && any.addr() == address.addr {
-                true => Arc::clone(any),
+            let is_same_shard = last_responder.broker() == Some(address.broker)
+                && last_responder.shard() == Some(address.shard);
+            match is_same_shard && last_responder.addr() == address.addr {
+                true => Arc::clone(last_responder),
                 false => Arc::new(Link::to(Arc::clone(&self.shared), address)),
             }
         });
@@ -113,27 +115,27 @@ impl Links {
     /// broker if the first is slow, and to each broker in turn if connections break.
     pub(crate) async fn request(&self, request: &Request) -> Result<Response, ClientError> {
         let candidates = self.candidates();
-        let responded = match control::repeatable(request) {
+        let result = match control::is_idempotent(request) {
             true => hedged(&self.shared, &candidates, request).await,
-            false => in_turn(&candidates, request).await,
+            false => try_in_order(&candidates, request).await,
         };
-        let (link, response) = match responded {
+        let (link, response) = match result {
             Ok((link, response)) => (Arc::clone(link), response),
             // The request was not sent. The bootstrap names may now resolve to other addresses.
             Err(error @ ClientError::Connect { .. }) => {
-                let known: Vec<_> = candidates.iter().map(|link| link.addr()).collect();
-                let Ok(link) = first_of(&self.shared, &known).await else {
+                let tried_addrs: Vec<_> = candidates.iter().map(|link| link.addr()).collect();
+                let Ok(link) = first_of(&self.shared, &tried_addrs).await else {
                     return Err(error);
                 };
                 let found = [link];
-                let (link, response) = in_turn(&found, request).await?;
+                let (link, response) = try_in_order(&found, request).await?;
                 (Arc::clone(link), response)
             }
             Err(error) => return Err(error),
         };
         let mut state = self.state();
-        if !Arc::ptr_eq(&state.any, &link) {
-            let before = std::mem::replace(&mut state.any, Arc::clone(&link));
+        if !Arc::ptr_eq(&state.last_responder, &link) {
+            let before = std::mem::replace(&mut state.last_responder, Arc::clone(&link));
             state.others.retain(|other| !Arc::ptr_eq(other, &link));
             state.others.push(before);
         }
@@ -142,20 +144,20 @@ impl Links {
 
     /// Returns the link that responded last.
     pub(crate) fn last_responder(&self) -> Arc<Link> {
-        Arc::clone(&self.state().any)
+        Arc::clone(&self.state().last_responder)
     }
 
     /// Returns the link that responded last, followed by one to each other serving broker.
     pub(crate) fn candidates(&self) -> Vec<Arc<Link>> {
         let serving = self.shared.directory().serving();
         let mut state = self.state();
-        let mut candidates = vec![Arc::clone(&state.any)];
+        let mut candidates = vec![Arc::clone(&state.last_responder)];
         for (broker, addr) in serving {
-            if state.any.broker() == Some(broker) {
+            if state.last_responder.broker() == Some(broker) {
                 continue;
             }
-            let known = state.others.iter().find(|link| link.addr() == addr);
-            let link = known.cloned().unwrap_or_else(|| {
+            let existing = state.others.iter().find(|link| link.addr() == addr);
+            let link = existing.cloned().unwrap_or_else(|| {
                 let link = Arc::new(Link::new(Arc::clone(&self.shared), addr));
                 state.others.push(Arc::clone(&link));
                 link
@@ -170,7 +172,7 @@ impl Links {
     }
 }
 
-async fn reach(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Arc<Link>, ClientError> {
+async fn connect_to(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Arc<Link>, ClientError> {
     let link = Arc::new(Link::new(Arc::clone(shared), addr));
     link.connection().await?;
     Ok(link)
@@ -179,8 +181,8 @@ async fn reach(shared: &Arc<Shared>, addr: SocketAddr) -> Result<Arc<Link>, Clie
 /// Connects to the first bootstrap broker that responds, skipping the addresses in `tried`.
 async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link>, ClientError> {
     let mut failed = ClientError::Closed;
-    for named in &shared.bootstrap {
-        let addresses = match named.resolve().await {
+    for broker in &shared.bootstrap {
+        let addresses = match broker.resolve().await {
             Ok(addresses) => addresses,
             Err(error) => {
                 failed = more_actionable(failed, error);
@@ -188,7 +190,7 @@ async fn first_of(shared: &Arc<Shared>, tried: &[SocketAddr]) -> Result<Arc<Link
             }
         };
         for addr in addresses.into_iter().filter(|addr| !tried.contains(addr)) {
-            match reach(shared, addr).await {
+            match connect_to(shared, addr).await {
                 Ok(link) => return Ok(link),
                 Err(error) => failed = more_actionable(failed, error),
             }
@@ -216,7 +218,7 @@ type LastResponder<'a> = Result<(&'a Arc<Link>, Response), ClientError>;
 
 /// Returns whether another broker may succeed, because this one is unreachable or cut off from its
 /// cluster.
-fn may_be_better_elsewhere(error: &ClientError) -> bool {
+fn should_try_other_broker(error: &ClientError) -> bool {
     match error {
         ClientError::Connect { .. }
         | ClientError::Disconnected { .. }
@@ -227,7 +229,7 @@ fn may_be_better_elsewhere(error: &ClientError) -> bool {
 }
 
 /// Tries the candidates in order, moving on only if the request was not sent.
-async fn in_turn<'a>(candidates: &'a [Arc<Link>], request: &Request) -> LastResponder<'a> {
+async fn try_in_order<'a>(candidates: &'a [Arc<Link>], request: &Request) -> LastResponder<'a> {
     let mut last = ClientError::Closed;
     for link in candidates {
         match link.connection().await {
@@ -257,18 +259,18 @@ fn hedged<'a>(
         }
         let silent = shared.runtime.sleep(HEDGE_AFTER);
         match race(first.as_mut(), silent).await {
-            Either::Left(Err(error)) if may_be_better_elsewhere(&error) => {
+            Either::Left(Err(error)) if should_try_other_broker(&error) => {
                 hedged(shared, others, request).await
             }
-            Either::Left(responded) => responded,
-            Either::Right(()) => either(first, hedged(shared, others, request)).await,
+            Either::Left(result) => result,
+            Either::Right(()) => first_final_result(first, hedged(shared, others, request)).await,
         }
     })
 }
 
 /// Returns the first result that is not a reason to try another broker, or the last error if both
 /// are.
-async fn either<'a>(
+async fn first_final_result<'a>(
     first: impl Future<Output = LastResponder<'a>>,
     second: impl Future<Output = LastResponder<'a>>,
 ) -> LastResponder<'a> {
@@ -284,13 +286,13 @@ async fn either<'a>(
                 _ => second.as_mut().poll(cx),
             };
             match polled {
-                Poll::Ready(Err(error)) if may_be_better_elsewhere(&error) => {
+                Poll::Ready(Err(error)) if should_try_other_broker(&error) => {
                     has_ended[at] = true;
                     if has_ended == [true; 2] {
                         return Poll::Ready(Err(error));
                     }
                 }
-                Poll::Ready(responded) => return Poll::Ready(responded),
+                Poll::Ready(result) => return Poll::Ready(result),
                 Poll::Pending => {}
             }
         }

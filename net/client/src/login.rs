@@ -19,7 +19,7 @@ use crate::{ClientError, control};
 
 /// Accepted iteration counts. Fewer make passwords easy to guess; more would keep the client busy
 /// for seconds.
-const ROUNDS: RangeInclusive<u32> = 4_096..=1_000_000;
+const ITERATIONS: RangeInclusive<u32> = 4_096..=1_000_000;
 
 /// Random bytes in a nonce. This length needs no Base64 padding.
 const NONCE_LEN: usize = 24;
@@ -27,7 +27,7 @@ const NONCE_LEN: usize = 24;
 /// The keys derived for the last login. They are cached because the broker sends the same salt on
 /// all of a client's connections.
 #[derive(Debug, Default)]
-pub(crate) struct KnownKeys(Mutex<Option<Arc<Keys>>>);
+pub(crate) struct KeyCache(Mutex<Option<Arc<Keys>>>);
 
 #[derive(Debug)]
 struct Keys {
@@ -41,7 +41,7 @@ struct Keys {
 struct Challenge {
     mechanism: i8,
     salt: Vec<u8>,
-    rounds: NonZeroU32,
+    iterations: NonZeroU32,
 }
 
 /// Logs in on a new connection. Also succeeds if the broker does not require or support logins.
@@ -63,20 +63,20 @@ pub(crate) async fn log_in(
     };
     let challenge_text = text(&server_first.message)?;
     let (nonces, challenge) =
-        challenge(server_first.mechanism, challenge_text).ok_or_else(unreadable)?;
-    if !nonces.starts_with(&nonce) || !ROUNDS.contains(&challenge.rounds.get()) {
-        return Err(unreadable());
+        parse_challenge(server_first.mechanism, challenge_text).ok_or_else(malformed)?;
+    if !nonces.starts_with(&nonce) || !ITERATIONS.contains(&challenge.iterations.get()) {
+        return Err(malformed());
     }
     let keys = remote.login_keys.of(challenge, &credentials.password)?;
-    let functions = Functions::of(server_first.mechanism)?;
+    let functions = Functions::for_mechanism(server_first.mechanism)?;
     let mut header = LOGIN_HEADER.as_bytes().to_vec();
-    header.extend(key_of(connection)?);
+    header.extend(channel_binding_key(connection)?);
     let last = format!("c={},r={nonces}", BASE64_STANDARD.encode(header));
     let messages = format!("{first},{challenge_text},{last}");
     let stored = digest::digest(functions.digest, keys.client.expose());
     let signature = functions.hmac(stored.as_ref(), messages.as_bytes());
     let pairs = signature.iter().zip(keys.client.expose());
-    let proof: Vec<u8> = pairs.map(|(one, other)| one ^ other).collect();
+    let proof: Vec<u8> = pairs.map(|(byte, other)| byte ^ other).collect();
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
     let response = send_login(remote, connection, last)
         .await
@@ -135,7 +135,7 @@ fn nonce() -> Result<String, ClientError> {
     }
 }
 
-fn key_of(connection: &quinn::Connection) -> Result<[u8; LOGIN_KEY_LEN], ClientError> {
+fn channel_binding_key(connection: &quinn::Connection) -> Result<[u8; LOGIN_KEY_LEN], ClientError> {
     let mut key = [0; LOGIN_KEY_LEN];
     let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
     exported.map(|()| key).map_err(|_| {
@@ -148,8 +148,8 @@ fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-/// Parses `r=nonces,s=salt,i=rounds`.
-fn challenge(mechanism: i8, server_first: &str) -> Option<(&str, Challenge)> {
+/// Parses `r=nonces,s=salt,i=iterations`.
+fn parse_challenge(mechanism: i8, server_first: &str) -> Option<(&str, Challenge)> {
     let mut parts = server_first.split(',');
     let nonces = parts.next()?.strip_prefix("r=")?;
     let salt = parts.next()?.strip_prefix("s=")?;
@@ -157,32 +157,35 @@ fn challenge(mechanism: i8, server_first: &str) -> Option<(&str, Challenge)> {
     let challenge = Challenge {
         mechanism,
         salt: BASE64_STANDARD.decode(salt).ok()?,
-        rounds: rounds.parse().ok()?,
+        iterations: rounds.parse().ok()?,
     };
     Some((nonces, challenge))
 }
 
 fn text(message: &[u8]) -> Result<&str, ClientError> {
-    std::str::from_utf8(message).map_err(|_| unreadable())
+    std::str::from_utf8(message).map_err(|_| malformed())
 }
 
-fn unreadable() -> ClientError {
+fn malformed() -> ClientError {
     ClientError::Protocol("malformed SCRAM message".to_owned())
 }
 
-impl KnownKeys {
+impl KeyCache {
     /// Returns the keys for this challenge. Deriving them takes a few milliseconds.
     fn of(&self, challenge: Challenge, password: &Secret) -> Result<Arc<Keys>, ClientError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = lock().as_ref().filter(|known| known.challenge == challenge) {
-            return Ok(Arc::clone(known));
+        if let Some(cached) = lock()
+            .as_ref()
+            .filter(|cached| cached.challenge == challenge)
+        {
+            return Ok(Arc::clone(cached));
         }
-        let functions = Functions::of(challenge.mechanism)?;
+        let functions = Functions::for_mechanism(challenge.mechanism)?;
         let mut salted = vec![0; functions.digest.output_len()];
         let (algorithm, salt) = (functions.pbkdf2, &challenge.salt);
         pbkdf2::derive(
             algorithm,
-            challenge.rounds,
+            challenge.iterations,
             salt,
             password.expose(),
             &mut salted,
@@ -206,7 +209,7 @@ struct Functions {
 }
 
 impl Functions {
-    fn of(mechanism: i8) -> Result<Self, ClientError> {
+    fn for_mechanism(mechanism: i8) -> Result<Self, ClientError> {
         match mechanism {
             1 => Ok(Self {
                 hmac: hmac::HMAC_SHA256,
@@ -218,7 +221,7 @@ impl Functions {
                 digest: &digest::SHA512,
                 pbkdf2: pbkdf2::PBKDF2_HMAC_SHA512,
             }),
-            _ => Err(unreadable()),
+            _ => Err(malformed()),
         }
     }
 
@@ -234,19 +237,19 @@ mod tests {
 
     #[test]
     fn a_challenge_is_read() {
-        let (nonces, read) = challenge(1, "r=abc,s=AAAA,i=4096").unwrap();
+        let (nonces, read) = parse_challenge(1, "r=abc,s=AAAA,i=4096").unwrap();
         assert_eq!(
-            (nonces, read.salt.len(), read.rounds.get()),
+            (nonces, read.salt.len(), read.iterations.get()),
             ("abc", 3, 4_096)
         );
-        for wrong in [
+        for invalid in [
             "",
             "r=abc",
             "r=abc,s=AAAA,i=0",
             "r=a,s=!,i=1",
             "s=AAAA,r=a,i=1",
         ] {
-            assert!(challenge(1, wrong).is_none(), "{wrong}");
+            assert!(parse_challenge(1, invalid).is_none(), "{invalid}");
         }
         assert_eq!(escaped("a=b,c"), "a=3Db=2Cc");
     }
@@ -254,16 +257,16 @@ mod tests {
     /// RFC 7677, section 3.
     #[test]
     fn keys_are_computed_once_for_a_salt() {
-        let known = KnownKeys::default();
+        let cache = KeyCache::default();
         let password = Secret::from("pencil".to_owned());
-        let (_, parsed) = challenge(1, "r=a,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096").unwrap();
-        let keys = known.of(parsed.clone(), &password).unwrap();
+        let (_, parsed) = parse_challenge(1, "r=a,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096").unwrap();
+        let keys = cache.of(parsed.clone(), &password).unwrap();
         let messages = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let functions = Functions::of(1).unwrap();
+        let functions = Functions::for_mechanism(1).unwrap();
         let signature = functions.hmac(keys.server.expose(), messages.as_bytes());
         let signature = BASE64_STANDARD.encode(signature);
         assert_eq!(signature, "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
-        assert!(Arc::ptr_eq(&keys, &known.of(parsed, &password).unwrap()));
+        assert!(Arc::ptr_eq(&keys, &cache.of(parsed, &password).unwrap()));
     }
 }

@@ -27,15 +27,15 @@ pub fn process_of(broker: SocketAddr) -> Option<u32> {
     if !broker.ip().is_loopback() {
         return None;
     }
-    let own = fs::metadata("/proc/self").ok()?.uid();
+    let own_uid = fs::metadata("/proc/self").ok()?.uid();
     let mut inodes = Vec::new();
     for table in ["/proc/self/net/udp", "/proc/self/net/udp6"] {
         let table = fs::read_to_string(table).unwrap_or_default();
         for receiver in table.lines().skip(1).filter_map(Receiver::parse) {
-            if !receiver.gets(broker) {
+            if !receiver.receives(broker) {
                 continue;
             }
-            if receiver.user != own {
+            if receiver.user != own_uid {
                 return None;
             }
             inodes.push(receiver.inode);
@@ -66,7 +66,7 @@ impl Receiver {
         })
     }
 
-    fn gets(&self, sent_to: SocketAddr) -> bool {
+    fn receives(&self, sent_to: SocketAddr) -> bool {
         let ip = self.at.ip().to_canonical();
         let is_wide = ip.is_unspecified() && (self.at.is_ipv6() || sent_to.is_ipv4());
         self.at.port() == sent_to.port() && (is_wide || ip == sent_to.ip())
@@ -90,11 +90,11 @@ fn address(text: &str) -> Option<SocketAddr> {
 
 /// Returns the Millrace process that holds one of these sockets.
 fn holder(inodes: &[u64]) -> Option<u32> {
-    let wanted: Vec<String> = inodes
+    let socket_links: Vec<String> = inodes
         .iter()
         .map(|inode| format!("socket:[{inode}]"))
         .collect();
-    if wanted.is_empty() {
+    if socket_links.is_empty() {
         return None;
     }
     let processes = fs::read_dir("/proc").ok()?;
@@ -102,7 +102,7 @@ fn holder(inodes: &[u64]) -> Option<u32> {
         let id: u32 = process.file_name().to_str()?.parse().ok()?;
         let program = fs::read_link(process.path().join("exe")).ok()?;
         let name = program.file_name()?.to_str()?.to_owned();
-        (is_program(&name) && holds(&process.path().join("fd"), &wanted)).then_some(id)
+        (is_program(&name) && has_socket(&process.path().join("fd"), &socket_links)).then_some(id)
     })
 }
 
@@ -113,17 +113,17 @@ fn is_program(name: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
-fn holds(descriptors: &Path, wanted: &[String]) -> bool {
+fn has_socket(descriptors: &Path, socket_links: &[String]) -> bool {
     let Ok(descriptors) = fs::read_dir(descriptors) else {
         return false;
     };
     let mut links = descriptors
         .flatten()
-        .filter_map(|one| fs::read_link(one.path()).ok());
+        .filter_map(|entry| fs::read_link(entry.path()).ok());
     links.any(|link| {
-        wanted
+        socket_links
             .iter()
-            .any(|wanted| link.as_os_str() == wanted.as_str())
+            .any(|socket_links| link.as_os_str() == socket_links.as_str())
     })
 }
 
@@ -152,12 +152,12 @@ mod tests {
         };
         let local: SocketAddr = "127.0.0.1:9644".parse().unwrap();
         for at in ["127.0.0.1:9644", "0.0.0.0:9644", "[::]:9644"] {
-            assert!(receiver(at).gets(local), "{at}");
+            assert!(receiver(at).receives(local), "{at}");
         }
         for at in ["127.0.0.1:9645", "127.0.0.2:9644", "[::1]:9644"] {
-            assert!(!receiver(at).gets(local), "{at}");
+            assert!(!receiver(at).receives(local), "{at}");
         }
-        assert!(!receiver("0.0.0.0:9644").gets("[::1]:9644".parse().unwrap()));
+        assert!(!receiver("0.0.0.0:9644").receives("[::1]:9644".parse().unwrap()));
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub(crate) enum RetryOn {
 
 impl RetryOn {
     /// Classifies a request that is sent to an arbitrary broker.
-    pub(crate) fn of(request: &Request) -> Self {
+    pub(crate) fn for_request(request: &Request) -> Self {
         let needs_routing = match request {
             Request::ListOffset { .. }
             | Request::DescribePartition { .. }
@@ -43,7 +43,7 @@ impl RetryOn {
         };
         let is_reset =
             matches!(request, Request::Queue(it) if matches!(**it, QueueRequest::Reset { .. }));
-        match control::repeatable(request) && !needs_routing {
+        match control::is_idempotent(request) && !needs_routing {
             true if matches!(request, Request::Queue(_)) => Self::ForwardedFailover,
             true => Self::Failover,
             false if is_reset => Self::NotCoordinator,
@@ -71,20 +71,20 @@ impl RetryOn {
 /// The retries of one operation.
 pub(crate) struct Retries<'a> {
     client: &'a Client,
-    on: RetryOn,
+    retry_on: RetryOn,
     started: Instant,
 }
 
 impl Retries<'_> {
     /// Returns whether another attempt is safe, may succeed and is in time. A standalone broker has
     /// no failover, so its absence is reported at once.
-    pub(crate) fn allow(&self, error: &ClientError) -> bool {
+    pub(crate) fn should_retry(&self, error: &ClientError) -> bool {
         let shared = self.client.shared();
         let is_cluster = shared.directory().is_cluster();
         let is_transient = match error {
             ClientError::Connect { .. } => is_cluster,
-            ClientError::Disconnected { .. } => is_cluster && self.on >= RetryOn::Failover,
-            ClientError::Broker { code, .. } => self.on.includes(*code),
+            ClientError::Disconnected { .. } => is_cluster && self.retry_on >= RetryOn::Failover,
+            ClientError::Broker { code, .. } => self.retry_on.includes(*code),
             _ => false,
         };
         is_transient
@@ -97,10 +97,10 @@ impl Retries<'_> {
 }
 
 impl Client {
-    pub(crate) fn retries(&self, on: RetryOn) -> Retries<'_> {
+    pub(crate) fn retries(&self, retry_on: RetryOn) -> Retries<'_> {
         Retries {
             client: self,
-            on,
+            retry_on,
             started: self.shared().runtime.now(),
         }
     }
@@ -110,19 +110,19 @@ impl Client {
         self.with_retry_timeout(Duration::ZERO)
     }
 
-    /// Repeats `attempt` for as long as [`Retries::allow`] permits.
+    /// Repeats `attempt` for as long as [`Retries::should_retry`] permits.
     pub(crate) async fn retrying<T, F>(
         &self,
-        on: RetryOn,
+        retry_on: RetryOn,
         attempt: impl Fn() -> F,
     ) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let retries = self.retries(on);
+        let retries = self.retries(retry_on);
         loop {
             match attempt().await {
-                Err(error) if retries.allow(&error) => {}
+                Err(error) if retries.should_retry(&error) => {}
                 result => return result,
             }
             retries.pause().await;

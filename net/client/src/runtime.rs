@@ -58,31 +58,31 @@ impl Runtime {
     }
 }
 
-/// The polling interval of [`wait_at_end`].
+/// The polling interval of [`block_until`].
 #[cfg(feature = "tokio")]
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Blocks the thread until `holds` returns true or `time` has passed, so that tasks can finish
+/// Blocks the thread until `condition` returns true or `time` has passed, so that tasks can finish
 /// before the program exits.
 ///
 /// It blocks only in the main future of a multi-threaded runtime, whose thread runs no other tasks.
 /// Elsewhere it returns immediately.
 #[cfg(feature = "tokio")]
-pub(crate) fn wait_at_end(time: Duration, holds: impl Fn() -> bool) {
+pub(crate) fn block_until(time: Duration, condition: impl Fn() -> bool) {
     use tokio::runtime::{Handle, RuntimeFlavor};
     let is_threaded = |handle: Handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread;
     let may_end = Handle::try_current().is_ok_and(is_threaded)
         && tokio::task::try_id().is_none()
         && !std::thread::panicking();
     let until = Instant::now() + time;
-    while may_end && !holds() && Instant::now() < until {
+    while may_end && !condition() && Instant::now() < until {
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Does nothing, because a single-threaded executor cannot make progress while blocked.
 #[cfg(not(feature = "tokio"))]
-pub(crate) fn wait_at_end(_time: Duration, _holds: impl Fn() -> bool) {}
+pub(crate) fn block_until(_time: Duration, _condition: impl Fn() -> bool) {}
 
 /// A future that resolves at a deadline.
 #[derive(Debug)]

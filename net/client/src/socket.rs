@@ -22,7 +22,7 @@ use crate::runtime::Runtime;
 
 /// Maximum number of consecutive ICMP errors skipped in one poll. Any more are treated as a socket
 /// error.
-const MAX_REPORTS: u32 = 16;
+const MAX_ICMP_ERRORS: u32 = 16;
 
 /// Broadcasts "port unreachable" errors for the broker's port.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct UnreachableSender(watch::Sender<()>);
 
 impl UnreachableSender {
     /// Subscribes to future errors.
-    pub(crate) fn later(&self) -> UnreachableReceiver {
+    pub(crate) fn subscribe(&self) -> UnreachableReceiver {
         UnreachableReceiver(self.0.subscribe())
     }
 
@@ -39,7 +39,7 @@ impl UnreachableSender {
     }
 }
 
-/// The receiver returned by [`UnreachableSender::later`].
+/// The receiver returned by [`UnreachableSender::subscribe`].
 #[derive(Debug)]
 pub(crate) struct UnreachableReceiver(watch::Receiver<()>);
 
@@ -58,8 +58,8 @@ impl UnreachableReceiver {
 pub(crate) struct Socket {
     inner: Arc<dyn AsyncUdpSocket>,
     /// A clone of the socket, for reading its pending error.
-    reports: UdpSocket,
-    refusals: UnreachableSender,
+    error_socket: UdpSocket,
+    unreachable: UnreachableSender,
     /// Whether a datagram was sent since the last receive. Only then can an error be pending.
     is_unanswered: AtomicBool,
 }
@@ -68,13 +68,13 @@ impl Socket {
     pub(crate) fn new(
         socket: UdpSocket,
         runtime: &Runtime,
-        refusals: UnreachableSender,
+        unreachable: UnreachableSender,
     ) -> io::Result<Arc<Self>> {
-        let reports = socket.try_clone()?;
+        let error_socket = socket.try_clone()?;
         Ok(Arc::new(Self {
             inner: runtime.quinn().wrap_udp_socket(socket)?,
-            reports,
-            refusals,
+            error_socket,
+            unreachable,
             is_unanswered: AtomicBool::new(false),
         }))
     }
@@ -82,7 +82,7 @@ impl Socket {
     fn receive_errors(&self, report: &io::Error) {
         tracing::trace!(%report, "the socket reported an error for a datagram");
         if report.kind() == io::ErrorKind::ConnectionRefused {
-            self.refusals.notify();
+            self.unreachable.notify();
         }
     }
 }
@@ -95,7 +95,7 @@ impl AsyncUdpSocket for Socket {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         // Read the pending error first, because the send would consume and ignore it.
         if self.is_unanswered.swap(true, Ordering::Relaxed)
-            && let Ok(Some(report)) = self.reports.take_error()
+            && let Ok(Some(report)) = self.error_socket.take_error()
         {
             self.receive_errors(&report);
         }
@@ -111,7 +111,7 @@ impl AsyncUdpSocket for Socket {
         let mut reports = 0;
         loop {
             match self.inner.poll_recv(cx, buffers, metas) {
-                Poll::Ready(Err(report)) if reports < MAX_REPORTS => {
+                Poll::Ready(Err(report)) if reports < MAX_ICMP_ERRORS => {
                     reports += 1;
                     self.receive_errors(&report);
                 }

@@ -82,7 +82,7 @@ impl AckReceiver {
             {
                 Read::More => {}
                 Read::End if self.reader.pending_bytes() == 0 => return Ok(None),
-                Read::End => return Err(cut_in("an acknowledgement")),
+                Read::End => return Err(truncated("an acknowledgement")),
             }
         }
     }
@@ -114,11 +114,11 @@ impl ReceivedFrame {
         if self.chunks.len() == 1 {
             return self.chunks.swap_remove(0);
         }
-        let mut whole = BytesMut::with_capacity(self.header.len());
+        let mut buffer = BytesMut::with_capacity(self.header.len());
         self.chunks
             .iter()
-            .for_each(|chunk| whole.extend_from_slice(chunk));
-        whole.freeze()
+            .for_each(|chunk| buffer.extend_from_slice(chunk));
+        buffer.freeze()
     }
 }
 
@@ -152,7 +152,7 @@ impl FrameReceiver {
             match self.read().await? {
                 Read::More => {}
                 Read::End if self.reader.pending_bytes() == 0 => return Ok(None),
-                Read::End => return Err(cut_in("a frame")),
+                Read::End => return Err(truncated("a frame")),
             }
         }
     }
@@ -170,7 +170,7 @@ impl FrameReceiver {
                 return Ok(Some(ReceivedFrame { header, chunks }));
             }
             if let Read::End = self.read().await? {
-                return Err(cut_in("a frame"));
+                return Err(truncated("a frame"));
             }
         }
     }
@@ -301,7 +301,7 @@ async fn open_on<M: Message, A: Message>(
     let after = remote.options.request_timeout;
     let opened = remote
         .runtime
-        .timeout(after, converse(remote, connection, kind, message))
+        .timeout(after, handshake(remote, connection, kind, message))
         .await;
     opened.unwrap_or(Err(ClientError::TimedOut {
         what: "opening a stream",
@@ -309,7 +309,7 @@ async fn open_on<M: Message, A: Message>(
     }))
 }
 
-async fn converse<M: Message, A: Message>(
+async fn handshake<M: Message, A: Message>(
     remote: &Arc<Remote>,
     connection: &quinn::Connection,
     kind: StreamKind,
@@ -425,6 +425,6 @@ fn reset(remote: &Remote, code: VarInt) -> ClientError {
     }
 }
 
-fn cut_in(what: &str) -> ClientError {
-    ClientError::Protocol(format!("the stream ends in {what}"))
+fn truncated(part: &str) -> ClientError {
+    ClientError::Protocol(format!("the stream ends in {part}"))
 }

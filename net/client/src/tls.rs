@@ -41,9 +41,9 @@ pub fn certificate_fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
 
 /// The certificate that a broker must present, as loaded from the trust files.
 #[derive(Clone, Debug)]
-enum Expected {
+enum ExpectedCertificate {
     /// Any certificate, which is then pinned in this file.
-    First(PathBuf),
+    FirstUse(PathBuf),
     /// The certificate pinned in this file.
     Pinned(PathBuf, Pin),
     /// The certificate with this fingerprint.
@@ -52,12 +52,12 @@ enum Expected {
     File(PathBuf, Vec<[u8; 32]>, Arc<RootCertStore>),
 }
 
-impl Expected {
+impl ExpectedCertificate {
     fn read(trust: &Trust, broker: SocketAddr) -> Result<Self, ClientError> {
         Ok(match trust {
             Trust::FirstUse(file) => match known_brokers::find(file, &broker.to_string())? {
                 Some(pin) => Self::Pinned(file.clone(), pin),
-                None => Self::First(file.clone()),
+                None => Self::FirstUse(file.clone()),
             },
             Trust::Fingerprint(fingerprint) => Self::Fingerprint(*fingerprint),
             Trust::File(file) => {
@@ -69,24 +69,24 @@ impl Expected {
                     .map_err(|error| error.to_string())
                     .and_then(|content| certificates_in(&content))
                     .map_err(file_error)?;
-                let known = certificates.iter().map(certificate_fingerprint).collect();
+                let fingerprints = certificates.iter().map(certificate_fingerprint).collect();
                 let mut authorities = RootCertStore::empty();
                 for certificate in certificates.into_iter().filter(is_ca) {
                     let added = authorities.add(certificate);
                     added.map_err(|error| file_error(error.to_string()))?;
                 }
-                Self::File(file.clone(), known, Arc::new(authorities))
+                Self::File(file.clone(), fingerprints, Arc::new(authorities))
             }
         })
     }
 
     /// Returns whether the certificate is trusted directly or on first use.
-    fn knows(&self, fingerprint: &[u8; 32]) -> bool {
+    fn trusts(&self, fingerprint: &[u8; 32]) -> bool {
         match self {
-            Self::First(_) => true,
+            Self::FirstUse(_) => true,
             Self::Pinned(_, pin) => pin.fingerprint == *fingerprint,
-            Self::Fingerprint(known) => known == fingerprint,
-            Self::File(_, known, _) => known.contains(fingerprint),
+            Self::Fingerprint(expected) => expected == fingerprint,
+            Self::File(_, expected, _) => expected.contains(fingerprint),
         }
     }
 }
@@ -152,8 +152,8 @@ pub(crate) struct CertificateCheck {
     broker: SocketAddr,
     /// The broker's host names, from the bootstrap list and the metadata.
     hosts: Vec<String>,
-    expected: Expected,
-    seen: Mutex<Option<PresentedCertificate>>,
+    expected: ExpectedCertificate,
+    presented: Mutex<Option<PresentedCertificate>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -164,13 +164,13 @@ impl CertificateCheck {
         broker: SocketAddr,
         hosts: Vec<String>,
     ) -> Result<Arc<Self>, ClientError> {
-        let expected = Expected::read(trust, broker)?;
+        let expected = ExpectedCertificate::read(trust, broker)?;
         let algorithms = ring::default_provider().signature_verification_algorithms;
         Ok(Arc::new(Self {
             broker,
             hosts,
             expected,
-            seen: Mutex::new(None),
+            presented: Mutex::new(None),
             algorithms,
         }))
     }
@@ -190,14 +190,14 @@ impl CertificateCheck {
     }
 
     /// Pins a first-use or replaced certificate. Call this after the handshake.
-    pub(crate) fn accepted(&self) -> Result<(), ClientError> {
-        let Some(PresentedCertificate { fingerprint, .. }) = self.seen() else {
+    pub(crate) fn pin_accepted(&self) -> Result<(), ClientError> {
+        let Some(PresentedCertificate { fingerprint, .. }) = self.presented() else {
             return Ok(());
         };
         let broker = self.broker.to_string();
         match &self.expected {
-            Expected::First(file) => known_brokers::add(file, &broker, &fingerprint),
-            Expected::Pinned(file, pin) if pin.fingerprint != fingerprint => {
+            ExpectedCertificate::FirstUse(file) => known_brokers::add(file, &broker, &fingerprint),
+            ExpectedCertificate::Pinned(file, pin) if pin.fingerprint != fingerprint => {
                 tracing::warn!(%broker, "trusting the new certificate of a local broker that runs as the same user");
                 known_brokers::replace(file, &broker, &fingerprint)
             }
@@ -207,17 +207,17 @@ impl CertificateCheck {
 
     /// Returns the error if the handshake failed because of the certificate.
     pub(crate) fn rejection(&self) -> Option<ClientError> {
-        let seen = self.seen()?;
-        let (found, broker) = (seen.fingerprint, self.broker);
-        let reason = seen.verdict.err()?;
+        let presented = self.presented()?;
+        let (found, broker) = (presented.fingerprint, self.broker);
+        let reason = presented.verdict.err()?;
         let untrusted = |trusted| ClientError::CertificateUntrusted {
             broker,
             found,
             trusted,
         };
         Some(match &self.expected {
-            Expected::First(_) => return None,
-            Expected::Pinned(file, Pin { line, fingerprint }) => {
+            ExpectedCertificate::FirstUse(_) => return None,
+            ExpectedCertificate::Pinned(file, Pin { line, fingerprint }) => {
                 let (file, line, pinned) = (file.clone(), *line, *fingerprint);
                 let change = CertificateChange {
                     broker,
@@ -228,16 +228,21 @@ impl CertificateCheck {
                 };
                 ClientError::CertificateChanged(Box::new(change))
             }
-            Expected::Fingerprint(known) => untrusted(format!("sha256:{}", hex(known))),
-            Expected::File(file, _, _) => {
+            ExpectedCertificate::Fingerprint(expected) => {
+                untrusted(format!("sha256:{}", hex(expected)))
+            }
+            ExpectedCertificate::File(file, _, _) => {
                 untrusted(format!("a certificate in {}; {reason}", file.display()))
             }
         })
     }
 
-    fn seen(&self) -> Option<PresentedCertificate> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.clone()
+    fn presented(&self) -> Option<PresentedCertificate> {
+        let presented = self
+            .presented
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        presented.clone()
     }
 
     /// Verifies the certificate, and returns the reason if it is rejected.
@@ -248,12 +253,12 @@ impl CertificateCheck {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), String> {
-        if self.expected.knows(fingerprint) {
+        if self.expected.trusts(fingerprint) {
             return Ok(());
         }
         match &self.expected {
-            Expected::Pinned(..) if own_broker::is_own(self.broker) => Ok(()),
-            Expected::File(_, _, authorities) if !authorities.is_empty() => {
+            ExpectedCertificate::Pinned(..) if own_broker::is_own(self.broker) => Ok(()),
+            ExpectedCertificate::File(_, _, authorities) if !authorities.is_empty() => {
                 let parsed =
                     ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
                 verify_server_cert_signed_by_trust_anchor(
@@ -264,7 +269,7 @@ impl CertificateCheck {
                     self.algorithms.all,
                 )
                 .map_err(|error| format!("CA verification failed: {error}"))?;
-                match self.is_of_host(&parsed) || is_of_broker(certificate) {
+                match self.matches_host(&parsed) || is_of_broker(certificate) {
                     true => Ok(()),
                     false => Err(format!(
                         "the certificate is signed by a CA in the file, but is not valid for {}",
@@ -272,7 +277,7 @@ impl CertificateCheck {
                     )),
                 }
             }
-            Expected::File(..) => {
+            ExpectedCertificate::File(..) => {
                 Err("the file contains no currently valid CA certificate".to_owned())
             }
             _ => Err("the certificate does not match".to_owned()),
@@ -284,7 +289,7 @@ impl CertificateCheck {
         self.hosts.iter().cloned().chain([ip]).collect()
     }
 
-    fn is_of_host(&self, certificate: &ParsedCertificate<'_>) -> bool {
+    fn matches_host(&self, certificate: &ParsedCertificate<'_>) -> bool {
         self.names().into_iter().any(|name| {
             let name = ServerName::try_from(name);
             name.is_ok_and(|name| verify_server_name(certificate, &name).is_ok())
@@ -325,11 +330,14 @@ impl ServerCertVerifier for CertificateCheck {
         let fingerprint = certificate_fingerprint(end_entity);
         let verdict = self.verify_certificate(end_entity, &fingerprint, intermediates, now);
         let is_trusted = verdict.is_ok();
-        let seen = PresentedCertificate {
+        let presented = PresentedCertificate {
             fingerprint,
             verdict,
         };
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen);
+        *self
+            .presented
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(presented);
         match is_trusted {
             true => Ok(ServerCertVerified::assertion()),
             false => Err(rustls::CertificateError::ApplicationVerificationFailure.into()),

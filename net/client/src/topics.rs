@@ -57,7 +57,7 @@ impl Client {
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
-        self.done(&Request::DeleteTopic {
+        self.request_done(&Request::DeleteTopic {
             name: name.to_owned(),
         })
         .await
@@ -79,7 +79,7 @@ impl Client {
             .iter()
             .map(|(key, value)| (str::to_owned(key), value.map(str::to_owned)))
             .collect();
-        self.done(&Request::AlterTopic {
+        self.request_done(&Request::AlterTopic {
             name,
             partitions,
             configs,

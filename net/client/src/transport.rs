@@ -98,11 +98,11 @@ fn socket(
     runtime: &Runtime,
     rejections: &UnreachableSender,
 ) -> std::io::Result<Arc<Socket>> {
-    let any: SocketAddr = match broker {
+    let bind_addr: SocketAddr = match broker {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(any)?;
+    let socket = UdpSocket::bind(bind_addr)?;
     socket.connect(broker)?;
     let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
     // A smaller buffer only reduces throughput.

@@ -48,23 +48,23 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Starts monitoring the connection.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         runtime: &Runtime,
         connection: Connection,
         mut rejected: UnreachableReceiver,
         probe: Probe,
     ) -> Self {
-        let (watched, over) = oneshot::channel::<()>();
+        let (watched, dropped) = oneshot::channel::<()>();
         let timers = runtime.clone();
         runtime.spawn(async move {
-            let ended = race(over, connection.closed());
-            let gone = async {
+            let ended = race(dropped, connection.closed());
+            let failure = async {
                 match race(rejected.notified(), silence(&timers, &connection, &probe)).await {
                     Either::Left(()) => "nothing is listening on the broker's port",
                     Either::Right(()) => "the broker is not responding",
                 }
             };
-            if let Either::Right(reason) = race(ended, gone).await {
+            if let Either::Right(reason) = race(ended, failure).await {
                 tracing::debug!(broker = %probe.broker, why = reason, "closing a dead connection");
                 connection.close(VarInt::from_u32(0), reason.as_bytes());
             }
@@ -80,10 +80,10 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
         runtime.sleep(CHECK_INTERVAL).await;
         let stats = connection.stats();
         let limit = SILENCE.max(stats.path.rtt * SILENCE_ROUND_TRIPS);
-        if !detector.is_silent(runtime.now(), TrafficCounters::of(&stats), limit) {
+        if !detector.is_silent(runtime.now(), TrafficCounters::from_stats(&stats), limit) {
             continue;
         }
-        let trying = async {
+        let probe_attempt = async {
             if let Ok(connecting) =
                 probe
                     .endpoint
@@ -93,13 +93,13 @@ async fn silence(runtime: &Runtime, connection: &Connection, probe: &Probe) {
                 let _ = runtime.timeout(PROBE_TIME, connecting).await;
             }
         };
-        let revived = async {
+        let traffic_resumed = async {
             let before = stats.udp_rx.datagrams;
             while connection.stats().udp_rx.datagrams == before {
                 runtime.sleep(CHECK_INTERVAL / 4).await;
             }
         };
-        match race(trying, revived).await {
+        match race(probe_attempt, traffic_resumed).await {
             Either::Left(()) => return,
             Either::Right(()) => detector = SilenceDetector::default(),
         }
@@ -122,7 +122,7 @@ struct TrafficCounters {
 }
 
 impl TrafficCounters {
-    fn of(stats: &ConnectionStats) -> Self {
+    fn from_stats(stats: &ConnectionStats) -> Self {
         let sent = &stats.frame_tx;
         Self {
             received: stats.udp_rx.datagrams,
@@ -142,7 +142,7 @@ struct SilenceDetector {
     /// The counters at the first check after the last received datagram.
     last: Option<TrafficCounters>,
     /// The time at which an unacknowledged frame was first noticed.
-    waits_since: Option<Instant>,
+    unacked_since: Option<Instant>,
 }
 
 impl SilenceDetector {
@@ -150,7 +150,7 @@ impl SilenceDetector {
         match self.last {
             Some(last) if last.received == counters.received => {
                 if counters.sent > last.sent {
-                    let since = *self.waits_since.get_or_insert(now);
+                    let since = *self.unacked_since.get_or_insert(now);
                     return now.duration_since(since) >= limit;
                 }
                 false
@@ -158,7 +158,7 @@ impl SilenceDetector {
             _ => {
                 *self = Self {
                     last: Some(counters),
-                    waits_since: None,
+                    unacked_since: None,
                 };
                 false
             }
@@ -172,7 +172,7 @@ mod tests {
 
     /// Runs one check per second on (received, sent) counters and returns whether each found
     /// silence.
-    fn run_checks(all: &[(u64, u64)]) -> Vec<bool> {
+    fn run_checks(samples: &[(u64, u64)]) -> Vec<bool> {
         let mut detector = SilenceDetector::default();
         let start = Instant::now();
         let check = |(second, (received, sent)): (u64, &(u64, u64))| {
@@ -182,7 +182,7 @@ mod tests {
             };
             detector.is_silent(start + Duration::from_secs(second), counters, SILENCE)
         };
-        (0..).zip(all).map(check).collect()
+        (0..).zip(samples).map(check).collect()
     }
 
     #[test]

@@ -189,8 +189,8 @@ async fn the_client_reconnects_to_a_restarted_broker() {
     while UdpSocket::bind(address).is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let again = FakeBroker::start_at(address, 1);
-    std::fs::write(&pem, &again.pem).unwrap();
+    let restarted = FakeBroker::start_at(address, 1);
+    std::fs::write(&pem, &restarted.pem).unwrap();
     client.metrics().await.unwrap();
 }
 
@@ -217,8 +217,8 @@ impl CertificateAuthority {
         if expired {
             params.not_after = rcgen::date_time_ymd(2001, 1, 1);
         }
-        let shown = params.signed_by(&key, &self.issuer).unwrap();
-        FakeBroker::start_with("127.0.0.1:0".parse().unwrap(), 1, &shown, &key)
+        let certificate = params.signed_by(&key, &self.issuer).unwrap();
+        FakeBroker::start_with("127.0.0.1:0".parse().unwrap(), 1, &certificate, &key)
     }
 }
 
@@ -247,8 +247,8 @@ async fn a_certificate_authority_verifies_brokers_and_hosts() {
     // The host is verified against the name that the client connected to.
     let broker = ca.broker("localhost", false);
     let options = trusting(&broker, trust.clone());
-    let named = format!("localhost:{}", broker.address.port());
-    Client::connect_to(&named, options).await.unwrap();
+    let bootstrap = format!("localhost:{}", broker.address.port());
+    Client::connect_to(&bootstrap, options).await.unwrap();
     let foreign = CertificateAuthority::new().broker(peer, false);
     let error = Client::connect(trusting(&foreign, trust))
         .await

@@ -73,11 +73,11 @@ async fn compacted_offsets_are_skipped() {
         for (at, bytes) in frames.iter_mut().enumerate() {
             let frame = Frame::check_stored(bytes, seed).unwrap();
             let offsets = frame.header().base_offset.0..frame.next_offset().0;
-            let stays = |offset: u64| at % 3 == 0 && at != last && offset.is_multiple_of(2);
-            expected.extend(offsets.filter(|offset| stays(*offset)));
+            let is_retained = |offset: u64| at % 3 == 0 && at != last && offset.is_multiple_of(2);
+            expected.extend(offsets.filter(|offset| is_retained(*offset)));
             let mut filter = FrameFilter::default();
             let filtered = filter.filter(&frame, |records, retained| {
-                retained.extend(records.map(|record| stays(record.unwrap().offset.0)));
+                retained.extend(records.map(|record| is_retained(record.unwrap().offset.0)));
                 Ok(())
             });
             let (filtered, mut left) = (filtered.unwrap(), Vec::new());
@@ -98,8 +98,8 @@ async fn compacted_offsets_are_skipped() {
             assert_eq!(record.value.unwrap(), format!("0:{}", record.offset));
             read.push(record.offset.0);
         }
-        let wanted = expected.iter().copied().filter(|offset| *offset >= from);
-        assert_eq!(read, wanted.collect::<Vec<_>>());
+        let expected_offsets = expected.iter().copied().filter(|offset| *offset >= from);
+        assert_eq!(read, expected_offsets.collect::<Vec<_>>());
         assert_eq!(consumer.position(PartitionId(0)), Some(Offset(200)));
     }
 }
@@ -154,7 +154,7 @@ async fn an_offset_out_of_range_is_an_error_or_a_reset() {
 }
 
 #[tokio::test]
-async fn a_damaged_frame_error_has_its_position() {
+async fn a_corrupt_frame_error_has_its_position() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 100, Compression::None).await;
     broker.state().logs.get_mut(&0).unwrap()[1][100] ^= 1;
@@ -232,18 +232,24 @@ async fn seek_changes_the_position() {
     let client = broker.client().await;
     let mut consumer = client.consumer(ConsumerOptions::new(TOPIC)).await.unwrap();
     while consumer.next_before_end().await.unwrap().is_some() {}
-    let (one, to) = (PartitionId(1), OffsetSpec::At(Offset(40)));
-    consumer.seek(one, to).await.unwrap();
+    let (partition, to) = (PartitionId(1), OffsetSpec::At(Offset(40)));
+    consumer.seek(partition, to).await.unwrap();
     for offset in 40..50 {
         let record = consumer.next_before_end().await.unwrap().unwrap();
-        assert_eq!((record.partition, record.offset), (one, Offset(offset)));
+        assert_eq!(
+            (record.partition, record.offset),
+            (partition, Offset(offset))
+        );
     }
     assert_eq!(consumer.next_before_end().await.unwrap(), None);
 
-    let beyond = consumer.seek(one, OffsetSpec::At(Offset(99))).await;
-    assert_eq!(beyond.unwrap_err().code(), ErrorCode::OffsetOutOfRange);
+    let out_of_range = consumer.seek(partition, OffsetSpec::At(Offset(99))).await;
+    assert_eq!(
+        out_of_range.unwrap_err().code(),
+        ErrorCode::OffsetOutOfRange
+    );
     consumer
-        .seek(one, OffsetSpec::At(Offset(49)))
+        .seek(partition, OffsetSpec::At(Offset(49)))
         .await
         .unwrap();
     assert_eq!(consumer.next().await.unwrap().offset, Offset(49));
@@ -278,14 +284,14 @@ async fn a_paused_partition_resumes_without_loss() {
 }
 
 #[tokio::test]
-async fn records_come_as_a_stream() {
+async fn records_can_be_read_as_a_stream() {
     use futures_lite::StreamExt as _;
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 30, Compression::None).await;
     let client = broker.client().await;
     let mut consumer = client.consumer(ConsumerOptions::new(TOPIC)).await.unwrap();
-    let taken: Vec<_> = consumer.stream().take(10).collect().await;
-    assert!(taken.iter().all(Result::is_ok));
+    let records: Vec<_> = consumer.stream().take(10).collect().await;
+    assert!(records.iter().all(Result::is_ok));
     let next = consumer.into_stream().next().await.unwrap().unwrap();
     assert_eq!(next.offset, Offset(10));
 }

@@ -60,40 +60,45 @@ async fn next(consumer: &mut GroupConsumer) -> GroupRecord {
 
 async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
     let mut read = Vec::new();
-    let all = async {
+    let read_all = async {
         while let Some(record) = consumer.next_before_end().await.unwrap() {
             read.push((record.record.partition.0, record.record.offset.0));
         }
     };
-    tokio::time::timeout(TIMEOUT, all).await.expect("an end");
+    tokio::time::timeout(TIMEOUT, read_all)
+        .await
+        .expect("an end");
     read
 }
 
 /// Polls, without receiving records, until the condition holds.
-async fn run_until(consumer: &mut GroupConsumer, mut holds: impl FnMut(&GroupConsumer) -> bool) {
+async fn run_until(
+    consumer: &mut GroupConsumer,
+    mut condition: impl FnMut(&GroupConsumer) -> bool,
+) {
     let started_at = std::time::Instant::now();
-    while !holds(consumer) {
+    while !condition(consumer) {
         assert!(started_at.elapsed() < TIMEOUT, "it never holds");
-        let nothing = tokio::time::timeout(Duration::from_millis(10), consumer.next()).await;
-        assert!(nothing.is_err(), "{nothing:?}");
+        let result = tokio::time::timeout(Duration::from_millis(10), consumer.next()).await;
+        assert!(result.is_err(), "{result:?}");
     }
 }
 
-fn numbers(consumer: &GroupConsumer) -> BTreeSet<u32> {
+fn partition_ids(consumer: &GroupConsumer) -> BTreeSet<u32> {
     let assignment = consumer.assignment();
-    assignment.map(|one| one.partition().0).collect()
+    assignment.map(|assigned| assigned.partition().0).collect()
 }
 
 #[derive(Clone, Default)]
 struct RebalanceEvents(Arc<Mutex<Vec<String>>>);
 
 impl RebalanceEvents {
-    fn note(&self, what: &str, partitions: &[GroupPartition]) {
+    fn record(&self, event: &str, partitions: &[GroupPartition]) {
         let numbers: Vec<_> = partitions
             .iter()
-            .map(|one| one.partition().to_string())
+            .map(|assigned| assigned.partition().to_string())
             .collect();
-        let line = format!("{what} {}", numbers.join(" "));
+        let line = format!("{event} {}", numbers.join(" "));
         self.0.lock().unwrap().push(line);
     }
 
@@ -104,16 +109,16 @@ impl RebalanceEvents {
 
 impl RebalanceListener for RebalanceEvents {
     fn assigned(&mut self, partitions: &[GroupPartition]) {
-        self.note("assigned", partitions);
+        self.record("assigned", partitions);
     }
 
     fn revoked(&mut self, partitions: &[GroupPartition]) -> Vec<(GroupPartition, Offset)> {
-        self.note("revoked", partitions);
+        self.record("revoked", partitions);
         Vec::new()
     }
 
     fn lost(&mut self, partitions: &[GroupPartition]) {
-        self.note("lost", partitions);
+        self.record("lost", partitions);
     }
 }
 
@@ -127,7 +132,7 @@ async fn a_member_commits_on_close_and_the_next_one_resumes() {
     }
     let positions: HashMap<u32, u64> = first
         .positions()
-        .map(|(of, position)| (of.partition().0, position.0))
+        .map(|(assigned, position)| (assigned.partition().0, position.0))
         .collect();
     assert_eq!(positions.values().sum::<u64>(), 120);
     first.close().await.unwrap();
@@ -158,32 +163,36 @@ async fn revoked_partitions_are_processed_and_committed_first() {
     fill(&broker, 4, 50).await;
     let events = RebalanceEvents::default();
     let mut first = member(&broker, options().listener(events.clone())).await;
-    let mut seen: BTreeMap<(u32, u64), usize> = BTreeMap::new();
+    let mut read_counts: BTreeMap<(u32, u64), usize> = BTreeMap::new();
     for _ in 0..70 {
         let record = next(&mut first).await.record;
-        *seen
+        *read_counts
             .entry((record.partition.0, record.offset.0))
             .or_default() += 1;
     }
     let mut second = member(&broker, options()).await;
     let started_at = std::time::Instant::now();
-    while seen.len() < 200 {
-        assert!(started_at.elapsed() < TIMEOUT, "{} of 200", seen.len());
+    while read_counts.len() < 200 {
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "{} of 200",
+            read_counts.len()
+        );
         for consumer in [&mut first, &mut second] {
             let record = tokio::time::timeout(Duration::from_millis(5), consumer.next()).await;
             if let Ok(record) = record {
                 let record = record.unwrap().record;
-                *seen
+                *read_counts
                     .entry((record.partition.0, record.offset.0))
                     .or_default() += 1;
             }
         }
     }
-    run_until(&mut first, |first| numbers(first).len() == 2).await;
-    run_until(&mut second, |second| numbers(second).len() == 2).await;
-    assert!(numbers(&first).is_disjoint(&numbers(&second)));
+    run_until(&mut first, |first| partition_ids(first).len() == 2).await;
+    run_until(&mut second, |second| partition_ids(second).len() == 2).await;
+    assert!(partition_ids(&first).is_disjoint(&partition_ids(&second)));
     assert!(
-        seen.values().all(|&times| times == 1),
+        read_counts.values().all(|&times| times == 1),
         "none was seen twice"
     );
     assert_eq!(events.lines()[0], "assigned 0 1 2 3");
@@ -193,7 +202,7 @@ async fn revoked_partitions_are_processed_and_committed_first() {
         events.lines()
     );
     first.close().await.unwrap();
-    run_until(&mut second, |second| numbers(second).len() == 4).await;
+    run_until(&mut second, |second| partition_ids(second).len() == 4).await;
     second.close().await.unwrap();
     let committed = broker.state().group.committed.clone();
     assert!(committed.values().all(|&next| next == 50), "{committed:?}");
@@ -285,10 +294,10 @@ async fn without_a_committed_offset_the_options_set_the_start() {
     latest.close().await.unwrap();
     assert_eq!(broker.state().group.committed.get(&0), Some(&5));
     broker.state().group.committed.clear();
-    let mut none = member(&broker, options().offset_reset(OffsetReset::None)).await;
-    let error = none.next().await.unwrap_err();
+    let mut no_reset = member(&broker, options().offset_reset(OffsetReset::None)).await;
+    let error = no_reset.next().await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::OffsetOutOfRange);
-    none.close().await.unwrap();
+    no_reset.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -318,20 +327,28 @@ async fn a_fenced_member_rejoins_at_the_committed_offsets() {
 async fn an_unavailable_coordinator_is_retried() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 5).await;
-    let away = [
+    let coordinator_errors = [
         ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::NotCoordinator,
     ];
-    broker.state().group.heartbeat_errors.extend(away);
+    broker
+        .state()
+        .group
+        .heartbeat_errors
+        .extend(coordinator_errors);
     let mut consumer = member(&broker, options()).await;
     assert_eq!(drain(&mut consumer).await.len(), 5);
-    broker.state().group.heartbeat_errors.extend(away);
-    let seen = broker.state().group.epochs_seen.len();
+    broker
+        .state()
+        .group
+        .heartbeat_errors
+        .extend(coordinator_errors);
+    let heartbeats = broker.state().group.epochs_seen.len();
     run_until(&mut consumer, |_| {
-        broker.state().group.epochs_seen.len() > seen + 4
+        broker.state().group.epochs_seen.len() > heartbeats + 4
     })
     .await;
-    assert_eq!(numbers(&consumer).len(), 1, "it kept its partition");
+    assert_eq!(partition_ids(&consumer).len(), 1, "it kept its partition");
     let joins = |epochs: &[i32]| epochs.iter().filter(|&&epoch| epoch == 0).count();
     assert_eq!(joins(&broker.state().group.epochs_seen), 3);
     consumer.close().await.unwrap();
@@ -352,8 +369,8 @@ async fn a_join_that_is_rejected_is_an_error_at_once() {
         assert_eq!(error.code(), code);
     }
     let client = broker.client().await;
-    for wrong in [GroupOptions::new("").topic(TOPIC), GroupOptions::new("g")] {
-        let error = client.group_consumer(wrong).await.unwrap_err();
+    for invalid in [GroupOptions::new("").topic(TOPIC), GroupOptions::new("g")] {
+        let error = client.group_consumer(invalid).await.unwrap_err();
         assert!(matches!(error, ClientError::Options { .. }), "{error}");
     }
 }
@@ -375,20 +392,21 @@ async fn a_stalled_application_loses_its_partitions() {
         next(&mut other).await;
         count += 1;
     }
-    assert_eq!(numbers(&other).len(), 2);
+    assert_eq!(partition_ids(&other).len(), 2);
     // The member gets its share after rejoining. Records that it buffered earlier are not returned.
-    let come_back = async {
+    let rejoin = async {
         let mut first = None;
         while first.is_none() {
             fill(&broker, 2, 1).await;
             for consumer in [&mut slow, &mut other] {
-                let soon = Duration::from_millis(10);
-                let _ = tokio::time::timeout(soon, consumer.next()).await;
+                let short_timeout = Duration::from_millis(10);
+                let _ = tokio::time::timeout(short_timeout, consumer.next()).await;
             }
-            first = (numbers(&slow).len() == 1 && numbers(&other).len() == 1).then_some(());
+            first =
+                (partition_ids(&slow).len() == 1 && partition_ids(&other).len() == 1).then_some(());
         }
     };
-    tokio::time::timeout(TIMEOUT, come_back).await.unwrap();
+    tokio::time::timeout(TIMEOUT, rejoin).await.unwrap();
 }
 
 #[tokio::test]
@@ -409,12 +427,12 @@ async fn a_dropped_member_leaves_without_committing() {
     let mut consumer = member(&broker, options()).await;
     assert_eq!(drain(&mut consumer).await.len(), 5);
     drop(consumer);
-    let gone = async {
+    let group_empty = async {
         while !broker.state().group.members.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, gone).await.unwrap();
+    tokio::time::timeout(TIMEOUT, group_empty).await.unwrap();
     assert!(broker.state().group.commits.is_empty());
 }
 
@@ -459,8 +477,8 @@ async fn a_paused_partition_stays_assigned_and_returns_no_records() {
 async fn calls_that_are_cancelled_before_any_response_still_make_progress() {
     let broker = FakeBroker::start(1);
     fill(&broker, 1, 200).await;
-    let often = options().commit(CommitMode::Every(Duration::from_millis(1)));
-    let (mut consumer, mut read) = (member(&broker, often).await, 0);
+    let frequent_commits = options().commit(CommitMode::Every(Duration::from_millis(1)));
+    let (mut consumer, mut read) = (member(&broker, frequent_commits).await, 0);
     let polling = async {
         while read < 200 || broker.state().group.committed.get(&0) != Some(&200) {
             let mut context = Context::from_waker(Waker::noop());

@@ -96,12 +96,12 @@ async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
     assert_eq!(broker.values(0), values);
     assert!(results.iter().all(Result::is_ok));
     let stamps = broker.state().stamps.clone();
-    let again = stamps
+    let resent = stamps
         .iter()
         .enumerate()
         .any(|(at, stamp)| stamps[..at].contains(stamp));
     assert!(
-        again,
+        resent,
         "a batch whose acknowledgement was lost comes again as it was"
     );
 }
@@ -155,7 +155,7 @@ async fn a_permanent_error_fails_only_its_batch() {
 }
 
 #[tokio::test]
-async fn a_reset_stream_is_opened_again() {
+async fn a_reset_stream_is_reopened() {
     let broker = FakeBroker::start(1);
     broker
         .state()
@@ -239,8 +239,8 @@ async fn acks_0_records_are_sent_before_close() {
 /// The runtime shuts down as at the end of `#[tokio::main]`, so no task can wait.
 #[test]
 fn records_dropped_at_program_exit_are_sent() {
-    let elsewhere = tokio::runtime::Runtime::new().unwrap();
-    let broker = elsewhere.block_on(async { FakeBroker::start(1) });
+    let other_runtime = tokio::runtime::Runtime::new().unwrap();
+    let broker = other_runtime.block_on(async { FakeBroker::start(1) });
     let values = values(30);
     for acks in [Acks::None, Acks::All] {
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -317,7 +317,7 @@ async fn a_record_is_built_and_delivered_in_one_line() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_takes_too_long_fails() {
+async fn a_delivery_fails_after_its_timeout() {
     let broker = FakeBroker::start(1);
     broker.state().faults.push_back(Fault::Hang);
     let options = ProducerOptions {
@@ -361,8 +361,8 @@ async fn an_invalid_record_is_rejected_immediately() {
     let large = "x".repeat(fake::MAX_MESSAGE_BYTES as usize);
     let error = producer.send(record(&large)).await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::MessageTooLarge);
-    let elsewhere = record("x").to_partition(PartitionId(1));
-    let error = producer.send(elsewhere).await.unwrap_err();
+    let other_partition = record("x").to_partition(PartitionId(1));
+    let error = producer.send(other_partition).await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::UnknownTopicOrPartition);
     producer.send(record("small")).await.unwrap().await.unwrap();
     assert_eq!(broker.values(0), ["small"]);

@@ -26,7 +26,7 @@ const NEVER: Duration = Duration::from_secs(600);
 /// A proxy between client and broker.
 struct Network {
     address: SocketAddr,
-    way: Arc<DatagramFilter>,
+    filter: Arc<DatagramFilter>,
     tasks: JoinSet<()>,
 }
 
@@ -34,40 +34,44 @@ struct Network {
 /// pass.
 #[derive(Default)]
 struct DatagramFilter {
-    open_from: AtomicUsize,
+    first_allowed_client: AtomicUsize,
     clients: AtomicUsize,
 }
 
 impl DatagramFilter {
-    fn is_open_to(&self, client: usize) -> bool {
-        client >= self.open_from.load(Ordering::SeqCst)
+    fn allows(&self, client: usize) -> bool {
+        client >= self.first_allowed_client.load(Ordering::SeqCst)
     }
 }
 
 impl Network {
-    async fn before(broker: SocketAddr) -> Self {
+    async fn proxy_for(broker: SocketAddr) -> Self {
         let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-        let way = Arc::<DatagramFilter>::default();
+        let filter = Arc::<DatagramFilter>::default();
         let mut tasks = JoinSet::new();
         let address = front.local_addr().unwrap();
-        tasks.spawn(there(front, broker, Arc::clone(&way)));
+        tasks.spawn(forward_to_broker(front, broker, Arc::clone(&filter)));
         Self {
             address,
-            way,
+            filter,
             tasks,
         }
     }
 
     /// Drops all further datagrams from and to the clients seen so far.
-    fn forget_clients(&self) {
-        let seen = self.way.clients.load(Ordering::SeqCst);
-        self.way.open_from.store(seen, Ordering::SeqCst);
+    fn block_existing_clients(&self) {
+        let client_count = self.filter.clients.load(Ordering::SeqCst);
+        self.filter
+            .first_allowed_client
+            .store(client_count, Ordering::SeqCst);
     }
 
     /// Drops or forwards all datagrams.
     fn set_silent(&self, is_silent: bool) {
         let open_from = if is_silent { usize::MAX } else { 0 };
-        self.way.open_from.store(open_from, Ordering::SeqCst);
+        self.filter
+            .first_allowed_client
+            .store(open_from, Ordering::SeqCst);
     }
 
     /// Closes the port.
@@ -76,35 +80,40 @@ impl Network {
     }
 }
 
-async fn there(front: Arc<UdpSocket>, broker: SocketAddr, way: Arc<DatagramFilter>) {
-    let mut backs: HashMap<SocketAddr, (usize, Arc<UdpSocket>)> = HashMap::new();
+async fn forward_to_broker(front: Arc<UdpSocket>, broker: SocketAddr, filter: Arc<DatagramFilter>) {
+    let mut upstreams: HashMap<SocketAddr, (usize, Arc<UdpSocket>)> = HashMap::new();
     let mut responses = JoinSet::new();
     let mut datagram = vec![0; 1 << 16];
     while let Ok((len, client)) = front.recv_from(&mut datagram).await {
-        if let Entry::Vacant(place) = backs.entry(client) {
-            let number = way.clients.fetch_add(1, Ordering::SeqCst);
-            let back = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-            back.connect(broker).await.unwrap();
-            let (from, to) = (Arc::clone(&back), Arc::clone(&front));
-            responses.spawn(back_again(from, to, (number, client), Arc::clone(&way)));
-            place.insert((number, back));
+        if let Entry::Vacant(entry) = upstreams.entry(client) {
+            let number = filter.clients.fetch_add(1, Ordering::SeqCst);
+            let upstream = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
+            upstream.connect(broker).await.unwrap();
+            let (from, to) = (Arc::clone(&upstream), Arc::clone(&front));
+            responses.spawn(forward_to_client(
+                from,
+                to,
+                (number, client),
+                Arc::clone(&filter),
+            ));
+            entry.insert((number, upstream));
         }
-        let (number, back) = &backs[&client];
-        if way.is_open_to(*number) {
-            let _ = back.send(&datagram[..len]).await;
+        let (number, upstream) = &upstreams[&client];
+        if filter.allows(*number) {
+            let _ = upstream.send(&datagram[..len]).await;
         }
     }
 }
 
-async fn back_again(
-    back: Arc<UdpSocket>,
+async fn forward_to_client(
+    upstream: Arc<UdpSocket>,
     front: Arc<UdpSocket>,
     (number, client): (usize, SocketAddr),
-    way: Arc<DatagramFilter>,
+    filter: Arc<DatagramFilter>,
 ) {
     let mut datagram = vec![0; 1 << 16];
-    while let Ok(len) = back.recv(&mut datagram).await {
-        if way.is_open_to(number) {
+    while let Ok(len) = upstream.recv(&mut datagram).await {
+        if filter.allows(number) {
             let _ = front.send_to(&datagram[..len], client).await;
         }
     }
@@ -126,16 +135,16 @@ async fn connect(broker: &FakeBroker, network: &Network, connect_timeout: Durati
 #[tokio::test]
 async fn a_request_is_retried_on_a_new_connection() {
     let broker = FakeBroker::start(1);
-    let network = Network::before(broker.address).await;
+    let network = Network::proxy_for(broker.address).await;
     let client = connect(&broker, &network, NEVER).await;
-    network.forget_clients();
+    network.block_existing_clients();
     client.metadata(Some(&[TOPIC])).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_unresponsive_broker_is_disconnected() {
     let broker = FakeBroker::start(1);
-    let network = Network::before(broker.address).await;
+    let network = Network::proxy_for(broker.address).await;
     let client = connect(&broker, &network, Duration::from_millis(200)).await;
     network.set_silent(true);
     let error = client.metadata(Some(&[TOPIC])).await.unwrap_err();
@@ -148,7 +157,7 @@ async fn an_unresponsive_broker_is_disconnected() {
 #[tokio::test]
 async fn a_closed_port_is_detected() {
     let broker = FakeBroker::start(1);
-    let network = Network::before(broker.address).await;
+    let network = Network::proxy_for(broker.address).await;
     let client = connect(&broker, &network, NEVER).await;
     network.end().await;
     let error = client.metadata(Some(&[TOPIC])).await.unwrap_err();

@@ -4,7 +4,7 @@ use crate::field::Field;
 use crate::messages::*;
 use crate::reader::{DecodeError, Reader};
 use crate::sample::Sampler;
-use crate::table::{read_first, read_whole};
+use crate::table::{read_exact, read_prefix};
 use crate::writer::{EncodeError, Writer};
 
 /// The version range of an API, as advertised in ApiVersions.
@@ -109,7 +109,7 @@ macro_rules! apis {
 
             pub(crate) fn read(api: ApiKey, r: Reader) -> Result<Self, DecodeError> {
                 match api {
-                    $(ApiKey::$name => read_first(r).map(Self::$name),)*
+                    $(ApiKey::$name => read_prefix(r).map(Self::$name),)*
                 }
             }
 
@@ -144,7 +144,7 @@ macro_rules! apis {
 
             pub(crate) fn read(api: ApiKey, r: Reader) -> Result<Self, DecodeError> {
                 match api {
-                    $(ApiKey::$name => read_whole(r).map(Self::$name),)*
+                    $(ApiKey::$name => read_exact(r).map(Self::$name),)*
                 }
             }
 

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_read_as_the_last_one_known() {
+    fn a_later_version_is_read_as_the_highest_supported() {
         let mut blob = subscription().encode(3).expect("a small blob").to_vec();
         blob[1] = 9;
         blob.extend_from_slice(b"what version 9 added");

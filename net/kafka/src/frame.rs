@@ -72,8 +72,8 @@ pub enum RequestError {
 /// See [`RequestError`].
 pub fn decode_request(frame: Bytes) -> Result<(RequestHeader, Request), RequestError> {
     let mut r = Reader::new(frame, 0, false);
-    let fixed = |r: &mut Reader| Ok((i16::read(r)?, i16::read(r)?, i32::read(r)?));
-    let (key, version, correlation_id) = fixed(&mut r).map_err(RequestError::Header)?;
+    let read_fixed = |r: &mut Reader| Ok((i16::read(r)?, i16::read(r)?, i32::read(r)?));
+    let (key, version, correlation_id) = read_fixed(&mut r).map_err(RequestError::Header)?;
     let Some(api) = ApiKey::from_key(key) else {
         return Err(RequestError::UnknownApi {
             key,
@@ -88,7 +88,7 @@ pub fn decode_request(frame: Bytes) -> Result<(RequestHeader, Request), RequestE
             correlation_id,
         });
     }
-    let rest = |mut r: Reader| {
+    let read_rest = |mut r: Reader| {
         // The client id keeps its legacy form in the flexible header.
         let client_id = Field::read(&mut r)?;
         r.version = version;
@@ -98,7 +98,7 @@ pub fn decode_request(frame: Bytes) -> Result<(RequestHeader, Request), RequestE
         }
         Ok((client_id, Request::read(api, r)?))
     };
-    let (client_id, request) = rest(r).map_err(|fault| RequestError::Malformed {
+    let (client_id, request) = read_rest(r).map_err(|fault| RequestError::Malformed {
         api,
         version,
         correlation_id,
@@ -141,7 +141,7 @@ pub fn encode_request_contiguous(
     request: &Request,
 ) -> Result<Bytes, EncodeError> {
     let w = Writer::contiguous(header.version, false);
-    one_piece(write_request(w, header, request)?.finish_frame()?)
+    single_chunk(write_request(w, header, request)?.finish_frame()?)
 }
 
 fn write_request(
@@ -221,7 +221,7 @@ pub fn encode_response_contiguous(
     response: &Response,
 ) -> Result<Bytes, EncodeError> {
     let w = Writer::contiguous(version, false);
-    one_piece(write_response(w, correlation_id, response)?.finish_frame()?)
+    single_chunk(write_response(w, correlation_id, response)?.finish_frame()?)
 }
 
 /// Like [`encode_response_contiguous`], but overwrites and returns `buffer`.
@@ -257,7 +257,7 @@ fn write_response(
     Ok(w)
 }
 
-fn one_piece(mut pieces: Vec<Bytes>) -> Result<Bytes, EncodeError> {
+fn single_chunk(mut pieces: Vec<Bytes>) -> Result<Bytes, EncodeError> {
     debug_assert_eq!(pieces.len(), 1, "the frame was copied into one buffer");
     Ok(pieces.pop().unwrap_or_default())
 }

@@ -19,7 +19,7 @@ use crate::writer::FRAME_LEN_LEN;
 pub fn request(data: &[u8]) {
     let frame = Bytes::copy_from_slice(data);
     if let Ok((header, request)) = decode_request(frame) {
-        resend_request(&header, &request);
+        round_trip_request(&header, &request);
     }
 }
 
@@ -35,7 +35,7 @@ pub fn response(data: &[u8]) {
     let frame = Bytes::copy_from_slice(frame);
     if let Ok((id, response)) = decode_response(api, version, frame.clone()) {
         assert_eq!(correlation_id(&frame), Ok(id));
-        resend_response(version, id, &response);
+        round_trip_response(version, id, &response);
     }
 }
 
@@ -54,8 +54,8 @@ pub fn sampled(data: &[u8]) {
         correlation_id: 7,
         client_id: (choices.len() % 2 == 0).then(|| "client".to_owned()),
     };
-    resend_request(&header, &sample_request(api, version, choices));
-    resend_response(version, 7, &sample_response(api, version, choices));
+    round_trip_request(&header, &sample_request(api, version, choices));
+    round_trip_response(version, 7, &sample_response(api, version, choices));
 }
 
 /// Decodes arbitrary bytes as consumer protocol blobs.
@@ -97,46 +97,46 @@ fn split_choice(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     api.has_version(version).then_some((api, version, rest))
 }
 
-fn resend_request(header: &RequestHeader, request: &Request) {
+fn round_trip_request(header: &RequestHeader, request: &Request) {
     let frame =
         encode_request_contiguous(header, request).expect("the message is valid in its version");
     let pieces = encode_request(header, request).expect("the message is valid in its version");
     assert_eq!(pieces.concat(), frame);
-    let (header_again, round_tripped) =
+    let (decoded_header, round_tripped) =
         decode_request(without_len(frame)).expect("an encoded message can be decoded");
-    assert_eq!(header_again, *header);
+    assert_eq!(decoded_header, *header);
     assert!(
         is_same(&round_tripped, request),
         "{round_tripped:?} after {request:?}"
     );
     // Comparing the bytes also covers fields that `Debug` hides.
-    let resent = encode_request(&header_again, &round_tripped)
+    let reencoded = encode_request(&decoded_header, &round_tripped)
         .expect("the message was encoded successfully before");
-    assert_eq!(resent.concat(), pieces.concat(), "{request:?}");
+    assert_eq!(reencoded.concat(), pieces.concat(), "{request:?}");
 }
 
-fn resend_response(version: i16, id: i32, response: &Response) {
+fn round_trip_response(version: i16, id: i32, response: &Response) {
     let frame = encode_response_contiguous(version, id, response)
         .expect("the message is valid in its version");
     let pieces =
         encode_response(version, id, response).expect("the message is valid in its version");
     assert_eq!(pieces.concat(), frame);
     let round_tripped = decode_response(response.api(), version, without_len(frame));
-    let (id_again, round_tripped) = round_tripped.expect("an encoded message can be decoded");
-    assert_eq!(id_again, id);
+    let (decoded_id, round_tripped) = round_tripped.expect("an encoded message can be decoded");
+    assert_eq!(decoded_id, id);
     assert!(
         is_same(&round_tripped, response),
         "{round_tripped:?} after {response:?}"
     );
-    let resent = encode_response(version, id, &round_tripped)
+    let reencoded = encode_response(version, id, &round_tripped)
         .expect("the message was encoded successfully before");
-    assert_eq!(resent.concat(), pieces.concat(), "{response:?}");
+    assert_eq!(reencoded.concat(), pieces.concat(), "{response:?}");
 }
 
 /// Returns whether two messages are equal. Falls back to `Debug` because a quota may be NaN, which
 /// is not equal to itself.
-fn is_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) -> bool {
-    one == other || format!("{one:?}") == format!("{other:?}")
+fn is_same<T: PartialEq + std::fmt::Debug>(message: &T, other: &T) -> bool {
+    message == other || format!("{message:?}") == format!("{other:?}")
 }
 
 fn without_len(mut frame: Bytes) -> Bytes {

@@ -24,7 +24,7 @@
 //!
 //! # Guarantees
 //! - **Lengths are validated before use.** A count or length never exceeds the remaining bytes or
-//!   its limit, and a message uses at most [`FREE_MEMORY`] plus [`MAX_MEMORY_PER_BYTE`] times its
+//!   its limit, and a message uses at most [`BASE_MEMORY_BUDGET`] plus [`MAX_MEMORY_PER_BYTE`] times its
 //!   frame length. The code that reads the socket must limit the frame length itself.
 //! - **Records are not copied.** Decoded records refer to the frame, and an encoded frame refers to
 //!   the given [`RecordSet`].
@@ -59,7 +59,7 @@ pub use frame::{
 };
 pub use messages::*;
 pub use reader::{
-    DecodeError, FREE_MEMORY, Fault, MAX_ARRAY_LEN, MAX_MEMORY_PER_BYTE, MAX_STRING_LEN,
+    BASE_MEMORY_BUDGET, DecodeError, Fault, MAX_ARRAY_LEN, MAX_MEMORY_PER_BYTE, MAX_STRING_LEN,
     MAX_TAGGED_FIELDS,
 };
 pub use record_set::RecordSet;

@@ -1,7 +1,7 @@
 //! Reads the protocol's primitive types from a frame, validating each value before use.
 //!
 //! Counts and lengths are checked against the remaining bytes, so a frame cannot make the reader
-//! allocate more than [`FREE_MEMORY`] plus [`MAX_MEMORY_PER_BYTE`] times the frame length.
+//! allocate more than [`BASE_MEMORY_BUDGET`] plus [`MAX_MEMORY_PER_BYTE`] times the frame length.
 
 use bytes::Bytes;
 
@@ -25,7 +25,7 @@ pub const MAX_MEMORY_PER_BYTE: usize = 8;
 
 /// Memory allowed for every message regardless of its frame length, so that small messages never
 /// hit the limit.
-pub const FREE_MEMORY: usize = 1 << 20;
+pub const BASE_MEMORY_BUDGET: usize = 1 << 20;
 
 /// A decoding error and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -104,7 +104,8 @@ pub(crate) struct Reader {
 impl Reader {
     pub(crate) fn new(bytes: Bytes, version: i16, flexible: bool) -> Self {
         Self {
-            memory: FREE_MEMORY.saturating_add(bytes.len().saturating_mul(MAX_MEMORY_PER_BYTE)),
+            memory: BASE_MEMORY_BUDGET
+                .saturating_add(bytes.len().saturating_mul(MAX_MEMORY_PER_BYTE)),
             bytes,
             at: 0,
             version,
@@ -113,7 +114,7 @@ impl Reader {
     }
 
     /// Returns the number of unread bytes.
-    pub(crate) fn left(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.bytes.len() - self.at
     }
 
@@ -126,16 +127,19 @@ impl Reader {
         DecodeError { at: self.at, fault }
     }
 
-    fn need(&self, needed: usize) -> Result<(), DecodeError> {
-        let left = self.left();
-        if needed > left {
-            return Err(self.fault(Fault::Truncated { needed, left }));
+    fn require(&self, needed: usize) -> Result<(), DecodeError> {
+        let remaining = self.remaining();
+        if needed > remaining {
+            return Err(self.fault(Fault::Truncated {
+                needed,
+                left: remaining,
+            }));
         }
         Ok(())
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        self.need(N)?;
+        self.require(N)?;
         let array = *self.bytes[self.at..]
             .first_chunk()
             .expect("enough bytes remain");
@@ -144,14 +148,14 @@ impl Reader {
     }
 
     pub(crate) fn slice(&mut self, len: usize) -> Result<Bytes, DecodeError> {
-        self.need(len)?;
+        self.require(len)?;
         let slice = self.bytes.slice(self.at..self.at + len);
         self.at += len;
         Ok(slice)
     }
 
     pub(crate) fn skip(&mut self, len: usize) -> Result<(), DecodeError> {
-        self.need(len)?;
+        self.require(len)?;
         self.at += len;
         Ok(())
     }
@@ -205,7 +209,7 @@ impl Reader {
     }
 
     pub(crate) fn string(&mut self, len: usize) -> Result<String, DecodeError> {
-        self.need(len)?;
+        self.require(len)?;
         self.charge(len)?;
         let text = std::str::from_utf8(&self.bytes[self.at..self.at + len])
             .map_err(|_| self.fault(Fault::NotUtf8))?;
@@ -240,7 +244,7 @@ impl Reader {
         if len > MAX_ARRAY_LEN {
             return Err(self.fault(Fault::ArrayTooLong(len)));
         }
-        self.need(len * min_len.max(1))?;
+        self.require(len * min_len.max(1))?;
         self.charge(len * size)
     }
 
@@ -251,14 +255,14 @@ impl Reader {
             return Err(self.fault(Fault::TooManyTaggedFields(count)));
         }
         // Each field has at least a tag and a length.
-        self.need(count * 2)?;
+        self.require(count * 2)?;
         Ok(count)
     }
 
     /// Reads the tag and length of a tagged field, and checks that the frame contains its value.
     pub(crate) fn tag(&mut self) -> Result<(usize, usize), DecodeError> {
         let (tag, len) = (self.uvarint()?, self.uvarint()?);
-        self.need(len)?;
+        self.require(len)?;
         Ok((tag, len))
     }
 
@@ -272,7 +276,7 @@ impl Reader {
     }
 
     /// Checks that a tagged value that started at `started_at` was `declared_len` bytes long.
-    pub(crate) fn tag_ends(
+    pub(crate) fn check_tag_len(
         &self,
         started_at: usize,
         declared_len: usize,
@@ -289,9 +293,9 @@ impl Reader {
 
     /// Checks that no bytes remain.
     pub(crate) fn end(&self) -> Result<(), DecodeError> {
-        match self.left() {
+        match self.remaining() {
             0 => Ok(()),
-            left => Err(self.fault(Fault::Trailing(left))),
+            remaining => Err(self.fault(Fault::Trailing(remaining))),
         }
     }
 }

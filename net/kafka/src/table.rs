@@ -42,12 +42,12 @@ pub(crate) fn empty<T: Default>() -> Option<T> {
 ///
 /// librdkafka's all-topics Metadata request relies on this: it writes a flexible version's null
 /// array as four bytes instead of one, which leaves three unread.
-pub(crate) fn read_first<T: Field>(mut r: Reader) -> Result<T, DecodeError> {
+pub(crate) fn read_prefix<T: Field>(mut r: Reader) -> Result<T, DecodeError> {
     T::read(&mut r)
 }
 
 /// Reads one structure and rejects trailing bytes.
-pub(crate) fn read_whole<T: Field>(mut r: Reader) -> Result<T, DecodeError> {
+pub(crate) fn read_exact<T: Field>(mut r: Reader) -> Result<T, DecodeError> {
     let value = T::read(&mut r)?;
     r.end()?;
     Ok(value)
@@ -197,7 +197,7 @@ macro_rules! messages {
         if $tag == $number && matches!($r.version, $in) {
             let began = $r.at();
             $field = $crate::field::Field::read($r)?;
-            $r.tag_ends(began, $len)?;
+            $r.check_tag_len(began, $len)?;
             continue;
         }
     };

@@ -229,13 +229,13 @@ fn fields_that_a_version_lacks_are_omitted_or_rejected() {
         encode_request(&header(ApiKey::ListOffsets, 99), &request),
         Err(EncodeError::Version(99))
     );
-    let long = Request::Heartbeat(HeartbeatRequest {
+    let oversized = Request::Heartbeat(HeartbeatRequest {
         group_id: "g".repeat(32_768),
         ..HeartbeatRequest::default()
     });
     for version in [0, 4] {
         assert_eq!(
-            encode_request(&header(ApiKey::Heartbeat, version), &long),
+            encode_request(&header(ApiKey::Heartbeat, version), &oversized),
             Err(EncodeError::StringTooLong(32_768))
         );
     }

@@ -12,7 +12,7 @@
 use bytes::{BufMut, Bytes};
 use millrace_kafka::fuzz::{self, sample_request, sample_response};
 use millrace_kafka::{
-    ApiKey, FRAME_LEN_LEN, FREE_MEMORY, Fault, MAX_MEMORY_PER_BYTE, Request, RequestError,
+    ApiKey, BASE_MEMORY_BUDGET, FRAME_LEN_LEN, Fault, MAX_MEMORY_PER_BYTE, Request, RequestError,
     RequestHeader, decode_request, decode_response, encode_request_contiguous,
     encode_response_contiguous,
 };
@@ -28,7 +28,7 @@ fn bounded<T>(len: usize, work: impl FnOnce() -> T) -> T {
     let result = work();
     let allocated = allocated_bytes() - before;
     assert!(
-        allocated <= FREE_MEMORY + MAX_MEMORY_PER_BYTE * len,
+        allocated <= BASE_MEMORY_BUDGET + MAX_MEMORY_PER_BYTE * len,
         "{allocated} bytes for a frame of {len}"
     );
     result

@@ -11,7 +11,7 @@
 )]
 
 use bytes::BytesMut;
-use kafka_protocol::messages::{RequestHeader as TheirHeader, RequestKind, ResponseKind};
+use kafka_protocol::messages::{RequestHeader as OracleHeader, RequestKind, ResponseKind};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use millrace_kafka::fuzz::{sample_request, sample_response};
 use millrace_kafka::{
@@ -26,7 +26,7 @@ const SAMPLES: usize = 40;
 
 /// Fields of unsupported later versions that only the other codec has, and those that only this codec
 /// has.
-const LATER: &[&str] = &[
+const UNSUPPORTED_FIELDS: &[&str] = &[
     "share_acquire_mode",
     "is_renew_ack",
     "acquisition_lock_timeout_ms",
@@ -44,7 +44,7 @@ const LATER: &[&str] = &[
 const AFFIXES: [&str; 2] = ["v3_and_below_", "_v3_and_below"];
 
 /// Versions that the other codec lacks. `frames.rs` or the Java client tests their bytes.
-const NEWER: &[(ApiKey, i16)] = &[
+const VERSIONS_WITHOUT_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::ListOffsets, 11),
     (ApiKey::OffsetCommit, 10),
     (ApiKey::OffsetFetch, 10),
@@ -62,7 +62,7 @@ const NEWER: &[(ApiKey, i16)] = &[
 /// Fields that this codec hides in `Debug` output.
 const HIDDEN: [&str; 3] = ["auth_bytes", "hmac", "salted_password"];
 
-fn theirs(api: ApiKey) -> kafka_protocol::messages::ApiKey {
+fn oracle_key(api: ApiKey) -> kafka_protocol::messages::ApiKey {
     kafka_protocol::messages::ApiKey::try_from(api.key()).unwrap()
 }
 
@@ -70,7 +70,7 @@ fn each_version(mut check: impl FnMut(ApiKey, i16, &[u8])) {
     let mut random = fastrand::Rng::with_seed(11);
     for &api in ApiKey::ALL {
         for version in api.min_version()..=api.max_version() {
-            if NEWER.contains(&(api, version)) {
+            if VERSIONS_WITHOUT_ORACLE.contains(&(api, version)) {
                 continue;
             }
             for sample in 0..SAMPLES {
@@ -94,28 +94,31 @@ fn requests() {
             client_id: (choices.len() % 40 == 0).then(|| "rdkafka".to_owned()),
         };
         let frame = encode_request_contiguous(&header, &request).unwrap();
-        let mut left = frame.slice(FRAME_LEN_LEN..);
-        let header_version = theirs(api).request_header_version(version);
-        let their_header = TheirHeader::decode(&mut left, header_version).unwrap();
+        let mut remaining = frame.slice(FRAME_LEN_LEN..);
+        let header_version = oracle_key(api).request_header_version(version);
+        let oracle_header = OracleHeader::decode(&mut remaining, header_version).unwrap();
         assert_eq!(
-            their_header.client_id.as_deref(),
+            oracle_header.client_id.as_deref(),
             header.client_id.as_deref(),
             "{api:?} {version}"
         );
-        let their = RequestKind::decode(theirs(api), &mut left, version)
+        let oracle = RequestKind::decode(oracle_key(api), &mut remaining, version)
             .unwrap_or_else(|error| panic!("{error} in {request:?} of version {version}"));
-        assert!(left.is_empty(), "{left:?} is left of {request:?} {version}");
+        assert!(
+            remaining.is_empty(),
+            "{remaining:?} is left of {request:?} {version}"
+        );
         assert_eq!(
             // Only this codec has the fields of ApiVersions version 5.
-            plain(&format!("{request:?}").replace(", cluster_id: None, node_id: -1", "")),
-            plain(&with_our_fields(&format!("{their:?}"))),
+            normalize(&format!("{request:?}").replace(", cluster_id: None, node_id: -1", "")),
+            normalize(&with_our_fields(&format!("{oracle:?}"))),
             "{api:?} {version}"
         );
         let mut round_tripped = BytesMut::new();
-        their_header
+        oracle_header
             .encode(&mut round_tripped, header_version)
             .unwrap();
-        their.encode(&mut round_tripped, version).unwrap();
+        oracle.encode(&mut round_tripped, version).unwrap();
         assert_eq!(
             round_tripped,
             frame[FRAME_LEN_LEN..],
@@ -133,27 +136,28 @@ fn responses() {
     each_version(|api, version, choices| {
         let response = sample_response(api, version, choices);
         let frame = encode_response_contiguous(version, 0x0102_0304, &response).unwrap();
-        let mut left = frame.slice(FRAME_LEN_LEN..);
-        let header_version = theirs(api).response_header_version(version);
-        let their_header =
-            kafka_protocol::messages::ResponseHeader::decode(&mut left, header_version).unwrap();
-        assert_eq!(their_header.correlation_id, 0x0102_0304);
-        let their = ResponseKind::decode(theirs(api), &mut left, version)
+        let mut remaining = frame.slice(FRAME_LEN_LEN..);
+        let header_version = oracle_key(api).response_header_version(version);
+        let oracle_header =
+            kafka_protocol::messages::ResponseHeader::decode(&mut remaining, header_version)
+                .unwrap();
+        assert_eq!(oracle_header.correlation_id, 0x0102_0304);
+        let oracle = ResponseKind::decode(oracle_key(api), &mut remaining, version)
             .unwrap_or_else(|error| panic!("{error} in {response:?} of version {version}"));
         assert!(
-            left.is_empty(),
-            "{left:?} is left of {response:?} {version}"
+            remaining.is_empty(),
+            "{remaining:?} is left of {response:?} {version}"
         );
         assert_eq!(
-            plain(&format!("{response:?}")),
-            plain(&with_our_fields(&format!("{their:?}"))),
+            normalize(&format!("{response:?}")),
+            normalize(&with_our_fields(&format!("{oracle:?}"))),
             "{api:?} {version}"
         );
         let mut round_tripped = BytesMut::new();
-        their_header
+        oracle_header
             .encode(&mut round_tripped, header_version)
             .unwrap();
-        their.encode(&mut round_tripped, version).unwrap();
+        oracle.encode(&mut round_tripped, version).unwrap();
         assert_eq!(
             round_tripped,
             frame[FRAME_LEN_LEN..],
@@ -170,19 +174,19 @@ fn null_records_are_read_as_empty() {
     let mut partition = PartitionData::default();
     partition.records = None;
     let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
-    let their = kafka_protocol::messages::FetchResponse::default().with_responses(vec![topic]);
+    let oracle = kafka_protocol::messages::FetchResponse::default().with_responses(vec![topic]);
     for version in 4..=17 {
         let mut frame = BytesMut::from(&[0; 4][..]);
         if version >= 12 {
             frame.extend_from_slice(&[0]);
         }
-        their.encode(&mut frame, version).unwrap();
-        let (_, Response::Fetch(ours)) =
+        oracle.encode(&mut frame, version).unwrap();
+        let (_, Response::Fetch(decoded)) =
             decode_response(ApiKey::Fetch, version, frame.freeze()).unwrap()
         else {
             panic!("a Fetch response");
         };
-        assert!(ours.responses[0].partitions[0].records.is_empty());
+        assert!(decoded.responses[0].partitions[0].records.is_empty());
     }
 }
 
@@ -206,22 +210,29 @@ fn consumer_protocol_encoding_matches() {
     };
     for version in 0..=CONSUMER_PROTOCOL_MAX_VERSION {
         let blob = subscription.encode(version).unwrap();
-        let their = their::ConsumerProtocolSubscription::decode(&mut blob.slice(2..), version);
-        let their = their.unwrap();
-        let (decoded_version, ours) = ConsumerProtocolSubscription::decode(blob.clone()).unwrap();
+        let oracle = their::ConsumerProtocolSubscription::decode(&mut blob.slice(2..), version);
+        let oracle = oracle.unwrap();
+        let (decoded_version, decoded) =
+            ConsumerProtocolSubscription::decode(blob.clone()).unwrap();
         assert_eq!(decoded_version, version);
-        assert_eq!(plain(&format!("{ours:?}")), plain(&format!("{their:?}")));
+        assert_eq!(
+            normalize(&format!("{decoded:?}")),
+            normalize(&format!("{oracle:?}"))
+        );
         let mut round_tripped = BytesMut::from(&version.to_be_bytes()[..]);
-        their.encode(&mut round_tripped, version).unwrap();
+        oracle.encode(&mut round_tripped, version).unwrap();
         assert_eq!(round_tripped, blob);
 
         let blob = assignment.encode(version).unwrap();
-        let their = their::ConsumerProtocolAssignment::decode(&mut blob.slice(2..), version);
-        let their = their.unwrap();
-        let (_, ours) = ConsumerProtocolAssignment::decode(blob.clone()).unwrap();
-        assert_eq!(plain(&format!("{ours:?}")), plain(&format!("{their:?}")));
+        let oracle = their::ConsumerProtocolAssignment::decode(&mut blob.slice(2..), version);
+        let oracle = oracle.unwrap();
+        let (_, decoded) = ConsumerProtocolAssignment::decode(blob.clone()).unwrap();
+        assert_eq!(
+            normalize(&format!("{decoded:?}")),
+            normalize(&format!("{oracle:?}"))
+        );
         let mut round_tripped = BytesMut::from(&version.to_be_bytes()[..]);
-        their.encode(&mut round_tripped, version).unwrap();
+        oracle.encode(&mut round_tripped, version).unwrap();
         assert_eq!(round_tripped, blob);
     }
 }
@@ -235,14 +246,14 @@ fn with_our_fields(text: &str) -> String {
 
 /// Removes the intended differences from `Debug` output: structure names, UUID dashes, unknown
 /// tagged fields, records and secrets (whose bytes are compared), and fields of later versions
-/// (zero topic ids and [`LATER`]).
-fn plain(text: &str) -> String {
+/// (zero topic ids and [`UNSUPPORTED_FIELDS`]).
+fn normalize(text: &str) -> String {
     let mut plain = String::new();
-    let mut left = text;
-    while let Some(first) = left.chars().next() {
-        let token = token_len(left, first);
-        let (word, rest) = left.split_at(token);
-        left = rest;
+    let mut remaining = text;
+    while let Some(first) = remaining.chars().next() {
+        let token = token_len(remaining, first);
+        let (word, rest) = remaining.split_at(token);
+        remaining = rest;
         if rest.starts_with(" {") {
             continue;
         }
@@ -250,16 +261,17 @@ fn plain(text: &str) -> String {
             plain += &word.replace('-', "");
         } else if word == "TopicId" || word == "ClientInstanceId" {
             plain += &rest[1..33];
-            left = &rest[34..];
+            remaining = &rest[34..];
         } else if word == "unknown_tagged_fields" {
-            left = rest.strip_prefix(": {}").unwrap();
+            remaining = rest.strip_prefix(": {}").unwrap();
         } else if word == "topic_id" && is_nil(rest) {
-            left = rest.trim_start_matches(|c| c != ',' && c != '}');
-            left = left.strip_prefix(", ").unwrap_or(left);
-        } else if word == "records" || HIDDEN.contains(&word) || LATER.contains(&word) {
+            remaining = rest.trim_start_matches(|c| c != ',' && c != '}');
+            remaining = remaining.strip_prefix(", ").unwrap_or(remaining);
+        } else if word == "records" || HIDDEN.contains(&word) || UNSUPPORTED_FIELDS.contains(&word)
+        {
             let value = rest.strip_prefix(": ").unwrap();
-            left = &value[value_len(value)..];
-            left = left.strip_prefix(", ").unwrap_or(left);
+            remaining = &value[value_len(value)..];
+            remaining = remaining.strip_prefix(", ").unwrap_or(remaining);
         } else {
             if word == "}" {
                 plain.truncate(plain.trim_end_matches([',', ' ']).len());
@@ -317,7 +329,7 @@ fn value_len(text: &str) -> usize {
 
 #[test]
 fn debug_output_is_normalized() {
-    let ours = r#"Fetch(A { id: TopicId(000102030405060708090a0b0c0d0e0f), b: [B { c: "x, \" y {" }], records: RecordSet(3 bytes) })"#;
-    let their = r#"Fetch(A { id: 00010203-0405-0607-0809-0a0b0c0d0e0f, b: [C { c: "x, \" y {", unknown_tagged_fields: {} }], records: Some(b"abc"), unknown_tagged_fields: {} })"#;
-    assert_eq!(plain(ours), plain(their));
+    let codec_output = r#"Fetch(A { id: TopicId(000102030405060708090a0b0c0d0e0f), b: [B { c: "x, \" y {" }], records: RecordSet(3 bytes) })"#;
+    let oracle_output = r#"Fetch(A { id: 00010203-0405-0607-0809-0a0b0c0d0e0f, b: [C { c: "x, \" y {", unknown_tagged_fields: {} }], records: Some(b"abc"), unknown_tagged_fields: {} })"#;
+    assert_eq!(normalize(codec_output), normalize(oracle_output));
 }

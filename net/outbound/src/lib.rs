@@ -240,13 +240,16 @@ impl HttpClient {
     }
 
     fn time_left(&self, deadline: Instant) -> Result<Duration, RequestError> {
-        let left = deadline.checked_duration_since(Instant::now());
-        left.ok_or(RequestError::Timeout(self.timeout))
+        let remaining = deadline.checked_duration_since(Instant::now());
+        remaining.ok_or(RequestError::Timeout(self.timeout))
     }
 
     fn agent(&self, route: &Route) -> Result<Agent, RequestError> {
         let mut agents = self.agents();
-        if let Some((_, agent)) = agents.iter().find(|(known, _)| known == route) {
+        if let Some((_, agent)) = agents
+            .iter()
+            .find(|(cached_route, _)| cached_route == route)
+        {
             return Ok(agent.clone());
         }
         let mut config = Agent::config_builder()

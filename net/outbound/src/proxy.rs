@@ -9,9 +9,9 @@ use super::RequestError;
 use super::url::Url;
 
 /// The variables for each scheme, in order of precedence.
-const FOR_HTTPS: [&str; 4] = ["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
-const FOR_HTTP: [&str; 4] = ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
-const EXCEPTIONS: [&str; 2] = ["no_proxy", "NO_PROXY"];
+const HTTPS_PROXY_VARIABLES: [&str; 4] = ["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
+const HTTP_PROXY_VARIABLES: [&str; 4] = ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
+const NO_PROXY_VARIABLES: [&str; 2] = ["no_proxy", "NO_PROXY"];
 
 /// Returns the proxy for a URL, or `None` for a direct connection.
 pub(super) fn choose(
@@ -24,12 +24,17 @@ pub(super) fn choose(
         (!value.is_empty()).then(|| (name, value.to_owned()))
     };
     let is_listed = |(_, list): (_, String)| list.split([',', ' ']).any(|entry| covers(entry, url));
-    if is_loopback(url.host()) || EXCEPTIONS.into_iter().filter_map(variable).any(is_listed) {
+    if is_loopback(url.host())
+        || NO_PROXY_VARIABLES
+            .into_iter()
+            .filter_map(variable)
+            .any(is_listed)
+    {
         return Ok(None);
     }
     let names = match url.is_https() {
-        true => FOR_HTTPS,
-        false => FOR_HTTP,
+        true => HTTPS_PROXY_VARIABLES,
+        false => HTTP_PROXY_VARIABLES,
     };
     let Some((name, value)) = names.into_iter().find_map(variable) else {
         return Ok(None);

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
 
-use millrace_testkit::certificates::{CertificateAuthority, Until};
+use millrace_testkit::certificates::{CertificateAuthority, Expiry};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -35,7 +35,7 @@ fn serve(
     respond: impl Fn(&str, &mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> String {
     let tls = authority.map(|authority| {
-        let files = authority.issue(&[], Until::Later);
+        let files = authority.issue(&[], Expiry::Future);
         let chain = vec![CertificateDer::from_pem_file(files.certificate).unwrap()];
         let key = PrivateKeyDer::from_pem_file(files.key).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -98,7 +98,7 @@ fn redirecting(authority: Option<&CertificateAuthority>, status: u16, to: &str) 
 }
 
 #[test]
-fn a_redirect_may_lead_to_https_but_not_back() {
+fn a_redirect_may_upgrade_to_https_but_not_downgrade() {
     let authority = CertificateAuthority::new("ours");
     let secure = serve(Some(&authority), |_, out| reply(out, 200, "", "keys"));
     let client = trusting(&authority);
@@ -109,8 +109,8 @@ fn a_redirect_may_lead_to_https_but_not_back() {
         );
     }
     let plain = serve(None, |_, out| reply(out, 200, "", "keys"));
-    let back = redirecting(Some(&authority), 302, &plain);
-    for url in [&back, &redirecting(None, 302, &back)] {
+    let downgrade = redirecting(Some(&authority), 302, &plain);
+    for url in [&downgrade, &redirecting(None, 302, &downgrade)] {
         let error = client.get(url, 4).unwrap_err();
         assert!(matches!(error, RequestError::Downgrade(_)), "{error}");
     }
@@ -168,7 +168,7 @@ fn an_upload_is_repeated_after_a_redirect_and_credentials_stay_on_the_host() {
 }
 
 #[test]
-fn slow_and_endless_responses_end() {
+fn slow_and_endless_responses_are_aborted() {
     let endless = |start: &'static str, part: &'static str, pause: Duration| {
         serve(None, move |_, out| {
             out.write_all(start.as_bytes())?;
@@ -178,17 +178,17 @@ fn slow_and_endless_responses_end() {
             }
         })
     };
-    let (head, drip) = ("HTTP/1.1 200 OK\r\n\r\n", Duration::from_millis(20));
+    let (head, interval) = ("HTTP/1.1 200 OK\r\n\r\n", Duration::from_millis(20));
     let short_timeout = client(Duration::from_millis(200), &[]);
     for (start, part, pause) in [
-        ("", "", drip),
-        ("HTTP/1.1 200 OK\r\nx: ", "y", drip),
-        (head, "x", drip),
-        ("", "HTTP/1.1 100 Continue\r\n\r\n", drip),
+        ("", "", interval),
+        ("HTTP/1.1 200 OK\r\nx: ", "y", interval),
+        (head, "x", interval),
+        ("", "HTTP/1.1 100 Continue\r\n\r\n", interval),
         (
             "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n0\r\n",
             "x: y\r\n",
-            drip,
+            interval,
         ),
     ] {
         let error = short_timeout
@@ -205,7 +205,7 @@ fn slow_and_endless_responses_end() {
 }
 
 #[test]
-fn errors_of_trust_name_the_remedy_and_a_corrected_file_is_picked_up() {
+fn trust_errors_name_the_fix_and_a_corrected_file_is_reloaded() {
     let (authority, other) = (
         CertificateAuthority::new("ours"),
         CertificateAuthority::new("other"),

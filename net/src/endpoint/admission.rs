@@ -38,7 +38,7 @@ pub(super) enum Verdict {
     /// Complete the handshake.
     Accept,
     /// Complete the handshake, then close with a "too many connections" error.
-    TurnAway,
+    Reject,
     /// Require address validation first.
     Retry,
     /// Ignore the attempt; the client will retry.
@@ -65,7 +65,7 @@ impl ConnectionLimits {
         } else if address == Address::Claimed && handshakes >= self.retry_above {
             Verdict::Retry
         } else if connections >= self.connections {
-            Verdict::TurnAway
+            Verdict::Reject
         } else {
             Verdict::Accept
         }
@@ -89,11 +89,11 @@ mod tests {
         let table = [
             (Claimed, 0, 0, Verdict::Accept),
             (Claimed, 1, 9, Verdict::Accept),
-            (Claimed, 1, 10, Verdict::TurnAway),
+            (Claimed, 1, 10, Verdict::Reject),
             (Claimed, 2, 0, Verdict::Retry),
             (Claimed, 3, 10, Verdict::Retry),
             (Proved, 2, 0, Verdict::Accept),
-            (Proved, 3, 10, Verdict::TurnAway),
+            (Proved, 3, 10, Verdict::Reject),
             (Proved, 4, 0, Verdict::Postpone),
             (Claimed, 4, 10, Verdict::Postpone),
         ];

@@ -39,7 +39,7 @@ pub fn outgoing_endpoint(bind: SocketAddr, runtime: ShardRuntime) -> io::Result<
         receive_buffer: RECEIVE_BUFFER,
         send_buffer: SEND_BUFFER,
         kernel_steering: false,
-        every_family: false,
+        is_dual_stack: false,
     };
     let group = bind_group(bind, ShardCount::MIN, &options)?;
     let socket = group

@@ -77,19 +77,19 @@ pub struct ShardEndpoint(Rc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    carrier: Carrier,
+    backend: Backend,
     limits: Cell<ConnectionLimits>,
     counters: Rc<EndpointCounters>,
     datagrams: Rc<DatagramCounters>,
     established: flume::Receiver<Connection>,
-    establish: flume::Sender<Connection>,
+    established_sender: flume::Sender<Connection>,
     /// The time a failed handshake was last logged.
     failure_logged: Cell<Option<Instant>>,
 }
 
 /// The source of connections.
 #[derive(Debug)]
-enum Carrier {
+enum Backend {
     Quic(Quic),
     #[cfg(feature = "simulated")]
     Simulated(Rc<super::simulated::SimulatedEndpoint>),
@@ -99,7 +99,7 @@ enum Carrier {
 struct Quic {
     endpoint: Endpoint,
     /// The server configuration for loopback connections.
-    near: Arc<ServerConfig>,
+    loopback_config: Arc<ServerConfig>,
 }
 
 impl ShardEndpoint {
@@ -114,11 +114,10 @@ impl ShardEndpoint {
         let datagrams = Rc::new(DatagramCounters::default());
         let config = endpoint_config(&options);
         let server = server_config(&options.identity, &options.transport);
-        let mut near = server.clone();
+        let mut loopback_config = server.clone();
         let transport = &options.transport;
-        near.transport_config(Arc::new(
-            transport.to_quinn_towards(Ipv4Addr::LOCALHOST.into()),
-        ));
+        loopback_config
+            .transport_config(Arc::new(transport.to_quinn_for(Ipv4Addr::LOCALHOST.into())));
         let route = (options.forwarding.shards().get() > 1)
             .then(|| options.forwarding.start(Rc::clone(&datagrams)));
         let socket = ShardSocket::new(
@@ -131,9 +130,12 @@ impl ShardEndpoint {
         let runtime = Arc::new(ShardRuntime::new(options.spin));
         let socket = Arc::new(socket);
         let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?;
-        let near = Arc::new(near);
-        let quic = Quic { endpoint, near };
-        let shared = Shared::new(Carrier::Quic(quic.clone()), options.limits, datagrams);
+        let loopback_config = Arc::new(loopback_config);
+        let quic = Quic {
+            endpoint,
+            loopback_config,
+        };
+        let shared = Shared::new(Backend::Quic(quic.clone()), options.limits, datagrams);
         shared.spawn(admit(Rc::clone(&shared), quic));
         Ok(Self(shared))
     }
@@ -143,10 +145,10 @@ impl ShardEndpoint {
     pub(super) fn of_simulated(
         carrier: Rc<super::simulated::SimulatedEndpoint>,
     ) -> (Self, flume::Sender<Connection>) {
-        let carrier = Carrier::Simulated(carrier);
+        let carrier = Backend::Simulated(carrier);
         let shared = Shared::new(carrier, ConnectionLimits::default(), Rc::default());
-        let establish = shared.establish.clone();
-        (Self(shared), establish)
+        let established_sender = shared.established_sender.clone();
+        (Self(shared), established_sender)
     }
 
     #[cfg(feature = "simulated")]
@@ -171,8 +173,8 @@ impl ShardEndpoint {
     /// Closes all connections with `reason`, and waits up to `timeout` for the clients to be
     /// notified.
     pub async fn shut_down(&self, reason: &str, timeout: Duration) {
-        match &self.0.carrier {
-            Carrier::Quic(Quic { endpoint, .. }) => {
+        match &self.0.backend {
+            Backend::Quic(Quic { endpoint, .. }) => {
                 endpoint.close(VarInt::from_u32(0), reason.as_bytes());
                 let timeout = async {
                     sleep(timeout).await;
@@ -180,7 +182,7 @@ impl ShardEndpoint {
                 endpoint.wait_idle().or(timeout).await;
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(simulated) => {
+            Backend::Simulated(simulated) => {
                 simulated.close(reason.as_bytes());
                 super::simulated::close_delay().await;
             }
@@ -193,20 +195,20 @@ impl ShardEndpoint {
     /// In a simulation.
     #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
-        match &self.0.carrier {
-            Carrier::Quic(quic) => &quic.endpoint,
+        match &self.0.backend {
+            Backend::Quic(quic) => &quic.endpoint,
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => panic!("there is no QUIC in a simulation"),
+            Backend::Simulated(_) => panic!("there is no QUIC in a simulation"),
         }
     }
 
     /// Returns the number of connections, including those that are handshaking or draining.
     #[must_use]
     pub fn connections(&self) -> usize {
-        match &self.0.carrier {
-            Carrier::Quic(quic) => quic.endpoint.open_connections(),
+        match &self.0.backend {
+            Backend::Quic(quic) => quic.endpoint.open_connections(),
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(simulated) => simulated.open_connections(),
+            Backend::Simulated(simulated) => simulated.open_connections(),
         }
     }
 
@@ -246,18 +248,18 @@ fn server_config(identity: &ServerIdentity, transport: &TransportLimits) -> Serv
 
 impl Shared {
     fn new(
-        carrier: Carrier,
+        backend: Backend,
         limits: ConnectionLimits,
         datagrams: Rc<DatagramCounters>,
     ) -> Rc<Self> {
-        let (establish, established) = flume::bounded(ACCEPT_QUEUE);
+        let (established_sender, established) = flume::bounded(ACCEPT_QUEUE);
         Rc::new(Self {
-            carrier,
+            backend,
             limits: Cell::new(limits),
             counters: Rc::default(),
             datagrams,
             established,
-            establish,
+            established_sender,
             failure_logged: Cell::new(None),
         })
     }
@@ -277,25 +279,33 @@ impl Shared {
     }
 
     /// Completes a handshake, then queues the connection or rejects it.
-    async fn handshake(&self, incoming: Incoming, near: Arc<ServerConfig>, verdict: Verdict) {
+    async fn handshake(
+        &self,
+        incoming: Incoming,
+        loopback_config: Arc<ServerConfig>,
+        verdict: Verdict,
+    ) {
         let timeout = async {
             sleep(self.limits.get().handshake_timeout).await;
             Err(ConnectionError::TimedOut)
         };
         let address = incoming.remote_address();
         let accepted = match address.ip().is_loopback() {
-            true => incoming.accept_with(near),
+            true => incoming.accept_with(loopback_config),
             false => incoming.accept(),
         };
         let established = async { accepted?.await };
         match established.or(timeout).await {
-            Ok(connection) if verdict == Verdict::TurnAway => {
+            Ok(connection) if verdict == Verdict::Reject => {
                 add(&self.counters.rejected, 1);
                 self.reject(&connection);
             }
             Ok(connection) => {
                 add(&self.counters.accepted, 1);
-                self.establish.send_async(connection.into()).await.ok();
+                self.established_sender
+                    .send_async(connection.into())
+                    .await
+                    .ok();
             }
             Err(ConnectionError::TimedOut) => add(&self.counters.timed_out, 1),
             Err(error) => {
@@ -343,11 +353,11 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
                 // runs.
                 let handshakes = &shared.counters.handshakes;
                 handshakes.set(handshakes.get() + 1);
-                let near = Arc::clone(&quic.near);
+                let loopback_config = Arc::clone(&quic.loopback_config);
                 shared.spawn(finish_handshake(
                     Rc::clone(&shared),
                     incoming,
-                    near,
+                    loopback_config,
                     verdict,
                 ));
             }
@@ -358,10 +368,10 @@ async fn admit(shared: Rc<Shared>, quic: Quic) {
 async fn finish_handshake(
     shared: Rc<Shared>,
     incoming: Incoming,
-    near: Arc<ServerConfig>,
+    loopback_config: Arc<ServerConfig>,
     verdict: Verdict,
 ) {
-    shared.handshake(incoming, near, verdict).await;
+    shared.handshake(incoming, loopback_config, verdict).await;
     let handshakes = &shared.counters.handshakes;
     handshakes.set(handshakes.get() - 1);
 }

@@ -14,16 +14,19 @@ use crate::transport::Connection;
 /// The accepted connections and the open state of a simulated endpoint.
 #[derive(Debug, Default)]
 pub(super) struct SimulatedEndpoint {
-    all: RefCell<Vec<WeakConnection>>,
+    connections: RefCell<Vec<WeakConnection>>,
     /// Dropped when the endpoint is closed.
     open: RefCell<Option<flume::Sender<()>>>,
 }
 
 impl SimulatedEndpoint {
-    fn alive(&self) -> Vec<millrace_runtime::simulated::network::Connection> {
-        let mut all = self.all.borrow_mut();
-        let alive: Vec<_> = all.iter().filter_map(WeakConnection::upgrade).collect();
-        *all = alive
+    fn live_connections(&self) -> Vec<millrace_runtime::simulated::network::Connection> {
+        let mut connections = self.connections.borrow_mut();
+        let alive: Vec<_> = connections
+            .iter()
+            .filter_map(WeakConnection::upgrade)
+            .collect();
+        *connections = alive
             .iter()
             .map(|connection| connection.downgrade())
             .collect();
@@ -31,7 +34,7 @@ impl SimulatedEndpoint {
     }
 
     pub(super) fn open_connections(&self) -> usize {
-        let alive = self.alive();
+        let alive = self.live_connections();
         alive
             .iter()
             .filter(|connection| connection.lost().is_none())
@@ -40,7 +43,7 @@ impl SimulatedEndpoint {
 
     pub(super) fn close(&self, reason: &[u8]) {
         self.open.take();
-        self.alive()
+        self.live_connections()
             .iter()
             .for_each(|connection| connection.close(0, reason));
     }
@@ -54,7 +57,7 @@ impl ShardEndpoint {
     #[must_use]
     pub fn simulated(port: u16, name: Option<&str>) -> Self {
         let carrier = Rc::new(SimulatedEndpoint::default());
-        let (endpoint, establish) = Self::of_simulated(Rc::clone(&carrier));
+        let (endpoint, established_sender) = Self::of_simulated(Rc::clone(&carrier));
         let listener = listen(port, Transport::Quic, name.map(Into::into));
         let counters = Rc::clone(endpoint.counters());
         let (open, closed) = flume::bounded(0);
@@ -62,9 +65,12 @@ impl ShardEndpoint {
         let accepting = async move {
             loop {
                 let connection = listener.accept().await;
-                carrier.all.borrow_mut().push(connection.downgrade());
+                carrier
+                    .connections
+                    .borrow_mut()
+                    .push(connection.downgrade());
                 add(&counters.accepted, 1);
-                if establish
+                if established_sender
                     .send_async(Connection::Simulated(connection))
                     .await
                     .is_err()

@@ -135,7 +135,7 @@ impl TransportLimits {
     /// bytes of padding each, which quinn parses byte by byte; that is half the cost of a new
     /// connection.
     #[must_use]
-    pub fn to_quinn_towards(&self, address: IpAddr) -> TransportConfig {
+    pub fn to_quinn_for(&self, address: IpAddr) -> TransportConfig {
         let mut transport = self.to_quinn();
         if address.is_loopback() {
             transport.initial_mtu(millrace_wire::MAX_DATAGRAM_LEN);

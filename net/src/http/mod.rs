@@ -5,7 +5,7 @@
 //! response, and the connection as a whole. A slow client therefore occupies only one connection
 //! slot, for a bounded time.
 //!
-//! Mutating requests are accepted only under certain paths ([`HttpLimits::changing`]). Other paths
+//! Mutating requests are accepted only under certain paths ([`HttpLimits::mutable_paths`]). Other paths
 //! allow only `GET` and `HEAD`, and their request bodies are not read.
 //!
 //! A port with a TLS identity serves both TLS and plaintext, and the handler decides what a
@@ -54,7 +54,7 @@ pub struct HttpLimits {
     /// Maximum number of request headers. A request with more gets a 431.
     pub headers: usize,
     /// Path prefixes that accept `POST`, `PATCH` and `DELETE`. Elsewhere these methods get a 405.
-    pub changing: &'static [&'static str],
+    pub mutable_paths: &'static [&'static str],
     /// Maximum size of a request body. A longer one gets a 413.
     pub body_bytes: usize,
     /// Timeout for the request body, measured from the end of the head.
@@ -79,7 +79,7 @@ impl Default for HttpLimits {
             is_probe: |_| false,
             head_bytes: 8 << 10,
             headers: 64,
-            changing: &[],
+            mutable_paths: &[],
             body_bytes: 64 << 10,
             body_timeout: Duration::from_secs(10),
             rejection: |status, message| Reply::text(status, message + "\n"),
@@ -92,10 +92,10 @@ impl Default for HttpLimits {
 
 /// Delay after a failed `accept`, for example when the process is out of file descriptors. The
 /// client stays in the backlog, so an immediate retry would be a busy loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Minimum interval between two failed TLS handshakes that are logged at the info level.
-const HANDSHAKE_LOG_PAUSE: Duration = Duration::from_secs(10);
+const HANDSHAKE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum connections over the limit. A new one replaces the oldest, so idle ones block no probe.
 const MAX_OVERFLOW: usize = 64;
@@ -103,7 +103,7 @@ const MAX_OVERFLOW: usize = 64;
 /// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpRequest {
-    /// `GET`, `HEAD`, or what [`HttpLimits::changing`] allows.
+    /// `GET`, `HEAD`, or what [`HttpLimits::mutable_paths`] allows.
     pub method: Method,
     /// The raw path.
     pub path: String,
@@ -188,7 +188,7 @@ where
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting an HTTP connection failed");
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
@@ -221,11 +221,11 @@ struct Server<H> {
 impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     fn admit(self: Rc<Self>, stream: TcpStream, identity: Option<TcpIdentity>) {
         self.connections.set(self.connections.get() + 1);
-        let conversation = async move {
-            self.converse(stream, identity, Admission::Full).await;
+        let task = async move {
+            self.serve_client(stream, identity, Admission::Full).await;
             self.connections.set(self.connections.get() - 1);
         };
-        spawn(Class::Foreground, named(Work::Http, conversation)).detach();
+        spawn(Class::Foreground, named(Work::Http, task)).detach();
     }
 
     fn admit_for_probe(
@@ -233,11 +233,11 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         stream: TcpStream,
         identity: Option<TcpIdentity>,
     ) -> Task<()> {
-        let conversation = async move { self.converse(stream, identity, Admission::Probe).await };
-        spawn(Class::Foreground, named(Work::Http, conversation))
+        let task = async move { self.serve_client(stream, identity, Admission::Probe).await };
+        spawn(Class::Foreground, named(Work::Http, task))
     }
 
-    async fn converse(
+    async fn serve_client(
         self: &Rc<Self>,
         stream: TcpStream,
         identity: Option<TcpIdentity>,
@@ -245,11 +245,11 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     ) {
         let from = stream.peer_addr().ok().map(|peer| peer.ip().to_canonical());
         let accepted = HyperStream::accept(stream, self.limits.idle_timeout, identity);
-        let too_late = async {
+        let timeout = async {
             sleep(self.limits.head_timeout).await;
             Err(io::ErrorKind::TimedOut.into())
         };
-        let stream = match accepted.or(too_late).await {
+        let stream = match accepted.or(timeout).await {
             Ok(stream) => stream,
             Err(error) => return self.log_failure(&error, from),
         };
@@ -265,7 +265,8 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
     /// Logs why a connection ended before its first request.
     fn log_failure(&self, error: &io::Error, address: Option<IpAddr>) {
         let logged = self.handshake_logged.get();
-        let is_due = logged.is_none_or(|at| millrace_runtime::elapsed(at) >= HANDSHAKE_LOG_PAUSE);
+        let is_due =
+            logged.is_none_or(|at| millrace_runtime::elapsed(at) >= HANDSHAKE_LOG_INTERVAL);
         if error.kind() == io::ErrorKind::InvalidData && is_due {
             self.handshake_logged.set(Some(millrace_runtime::now()));
             tracing::info!(%error, ?address, "a TLS handshake failed on the HTTP port");
@@ -305,7 +306,7 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             return Reply::text(StatusCode::SERVICE_UNAVAILABLE, "too many connections\n")
                 .into_response();
         }
-        if let Some(rejection) = self.not_taken(&request) {
+        if let Some(rejection) = self.rejection(&request) {
             return rejection.into_response();
         }
         let (mut head, body) = request.into_parts();
@@ -333,12 +334,12 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
         (self.handler)(requested).await.into_response()
     }
 
-    fn not_taken(&self, request: &Request<Incoming>) -> Option<Reply> {
+    fn rejection(&self, request: &Request<Incoming>) -> Option<Reply> {
         let (method, path) = (request.method(), request.uri().path());
         let reads = [Method::GET, Method::HEAD].contains(method);
         let changes = [Method::POST, Method::PATCH, Method::DELETE].contains(method);
-        let mut changing = self.limits.changing.iter();
-        match changing.any(|begin| path.starts_with(begin)) {
+        let mut mutable_paths = self.limits.mutable_paths.iter();
+        match mutable_paths.any(|begin| path.starts_with(begin)) {
             _ if reads => None,
             true if changes => None,
             true => {
@@ -372,11 +373,11 @@ impl<H: AsyncFn(HttpRequest) -> Reply + 'static> Server<H> {
             return Err(too_long());
         }
         let collected = async { Some(Limited::new(body, limit).collect().await) };
-        let too_late = async {
+        let timeout = async {
             sleep(self.limits.body_timeout).await;
             None
         };
-        match collected.or(too_late).await {
+        match collected.or(timeout).await {
             Some(Ok(collected)) => Ok(collected.to_bytes()),
             Some(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
             Some(Err(_)) => Err(self.reject(StatusCode::BAD_REQUEST, "the body is truncated")),

@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// The challenge for Basic authentication (RFC 7617).
-const PASSWORD_WANTED: &str = "Basic realm=\"Millrace\", charset=\"UTF-8\"";
+const BASIC_CHALLENGE: &str = "Basic realm=\"Millrace\", charset=\"UTF-8\"";
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct Reply {
 /// A response body.
 pub enum Body {
     /// A buffered body.
-    Whole(Full<Bytes>),
+    Buffered(Full<Bytes>),
     /// A body that is sent in chunks as it is produced. Dropped when the client disconnects.
     Streamed(Pin<Box<dyn Stream<Item = Bytes>>>),
 }
@@ -44,7 +44,7 @@ impl Reply {
             status,
             content_type,
             headers: Vec::new(),
-            body: Body::Whole(Full::new(body.into())),
+            body: Body::Buffered(Full::new(body.into())),
         }
     }
 
@@ -84,7 +84,7 @@ impl Reply {
         *response.status_mut() = self.status;
         let headers = response.headers_mut();
         if self.status == StatusCode::UNAUTHORIZED {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(PASSWORD_WANTED));
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(BASIC_CHALLENGE));
         }
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         for (name, value) in self.headers {
@@ -101,7 +101,7 @@ impl Reply {
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Whole(body) => f.debug_tuple("Whole").field(body).finish(),
+            Self::Buffered(body) => f.debug_tuple("Whole").field(body).finish(),
             Self::Streamed(_) => f.write_str("Streamed"),
         }
     }
@@ -116,7 +116,7 @@ impl hyper::body::Body for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         match &mut *self {
-            Self::Whole(body) => Pin::new(body).poll_frame(cx),
+            Self::Buffered(body) => Pin::new(body).poll_frame(cx),
             Self::Streamed(pieces) => {
                 let next = pieces.as_mut().poll_next(cx);
                 next.map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
@@ -126,14 +126,14 @@ impl hyper::body::Body for Body {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Whole(body) => body.is_end_stream(),
+            Self::Buffered(body) => body.is_end_stream(),
             Self::Streamed(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Whole(body) => body.size_hint(),
+            Self::Buffered(body) => body.size_hint(),
             Self::Streamed(_) => SizeHint::default(),
         }
     }

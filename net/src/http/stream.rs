@@ -37,7 +37,7 @@ struct Socket {
     writable: Ready,
     /// The idle timeout.
     timeout: Duration,
-    gives_up: Sleep,
+    idle_timer: Sleep,
     /// Delays the next wait for writability after a wake-up without progress.
     write_retry: Option<Sleep>,
 }
@@ -83,7 +83,7 @@ impl Socket {
             writable: writable(stream.as_raw_fd()),
             stream,
             timeout,
-            gives_up: millrace_runtime::sleep(timeout),
+            idle_timer: millrace_runtime::sleep(timeout),
             write_retry: None,
         })
     }
@@ -91,7 +91,7 @@ impl Socket {
     /// Waits for the client's first byte, without consuming it.
     async fn starts_with_tls(&mut self) -> io::Result<bool> {
         let mut first = [0];
-        poll_fn(|cx| self.poll_in(cx, |stream| stream.peek(&mut first))).await?;
+        poll_fn(|cx| self.poll_read_with(cx, |stream| stream.peek(&mut first))).await?;
         Ok(first == [TLS_HANDSHAKE])
     }
 
@@ -115,10 +115,10 @@ impl Socket {
         &mut self,
         cx: &mut Context<'_>,
         tls: &mut ServerConnection,
-        into: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         loop {
-            match tls.reader().read(into) {
+            match tls.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 // Many clients close without `close_notify`. HTTP's framing detects truncation.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -136,7 +136,7 @@ impl Socket {
         cx: &mut Context<'_>,
         tls: &mut ServerConnection,
     ) -> Poll<io::Result<usize>> {
-        let len = ready!(self.poll_in(cx, |mut stream| tls.read_tls(&mut stream)))?;
+        let len = ready!(self.poll_read_with(cx, |mut stream| tls.read_tls(&mut stream)))?;
         if let Err(error) = tls.process_new_packets() {
             // Send the alert if the socket accepts it now. The connection ends in any case.
             let _ = tls.write_tls(&mut &self.stream);
@@ -151,25 +151,29 @@ impl Socket {
         tls: &mut ServerConnection,
     ) -> Poll<io::Result<()>> {
         while tls.wants_write() {
-            ready!(self.poll_out(cx, |mut stream| tls.write_tls(&mut stream)))?;
+            ready!(self.poll_write_with(cx, |mut stream| tls.write_tls(&mut stream)))?;
         }
         Poll::Ready(Ok(()))
     }
 
-    fn poll_in(
+    fn poll_read_with(
         &mut self,
         cx: &mut Context<'_>,
-        once: impl FnMut(&TcpStream) -> io::Result<usize>,
+        operation: impl FnMut(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
-        self.poll_moved(cx, |this, cx| Pin::new(&mut this.readable).poll(cx), once)
+        self.poll_io(
+            cx,
+            |this, cx| Pin::new(&mut this.readable).poll(cx),
+            operation,
+        )
     }
 
-    fn poll_out(
+    fn poll_write_with(
         &mut self,
         cx: &mut Context<'_>,
-        once: impl FnMut(&TcpStream) -> io::Result<usize>,
+        operation: impl FnMut(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(self.poll_moved(cx, Self::poll_writable, once));
+        let written = ready!(self.poll_io(cx, Self::poll_writable, operation));
         self.write_retry = None;
         Poll::Ready(written)
     }
@@ -184,24 +188,24 @@ impl Socket {
         Poll::Ready(())
     }
 
-    /// Runs the I/O operation `once`, waiting on `wait` whenever it would block.
-    fn poll_moved(
+    /// Runs the I/O operation `operation`, waiting on `wait` whenever it would block.
+    fn poll_io(
         &mut self,
         cx: &mut Context<'_>,
         wait: impl Fn(&mut Self, &mut Context<'_>) -> Poll<()>,
-        mut once: impl FnMut(&TcpStream) -> io::Result<usize>,
+        mut operation: impl FnMut(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
         loop {
-            match once(&self.stream) {
+            match operation(&self.stream) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if Pin::new(&mut self.gives_up).poll(cx).is_ready() {
+                    if Pin::new(&mut self.idle_timer).poll(cx).is_ready() {
                         return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                     }
                     ready!(wait(self, cx));
                 }
                 moved => {
-                    self.gives_up = millrace_runtime::sleep(self.timeout);
+                    self.idle_timer = millrace_runtime::sleep(self.timeout);
                     return Poll::Ready(moved);
                 }
             }
@@ -213,17 +217,17 @@ impl Read for HyperStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        mut into: ReadBufCursor<'_>,
+        mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         let mut bytes = [0; READ_LEN];
-        let wanted = into.remaining().min(READ_LEN);
+        let max_len = cursor.remaining().min(READ_LEN);
         let Self { socket, tls } = &mut *self;
         let read = match tls {
-            None => socket.poll_in(cx, |mut stream| stream.read(&mut bytes[..wanted])),
-            Some(tls) => socket.poll_decrypt(cx, tls, &mut bytes[..wanted]),
+            None => socket.poll_read_with(cx, |mut stream| stream.read(&mut bytes[..max_len])),
+            Some(tls) => socket.poll_decrypt(cx, tls, &mut bytes[..max_len]),
         };
         let read = ready!(read)?;
-        into.put_slice(&bytes[..read]);
+        cursor.put_slice(&bytes[..read]);
         Poll::Ready(Ok(()))
     }
 }
@@ -236,7 +240,7 @@ impl Write for HyperStream {
     ) -> Poll<io::Result<usize>> {
         let Self { socket, tls } = &mut *self;
         let Some(tls) = tls else {
-            return socket.poll_out(cx, |mut stream| stream.write(bytes));
+            return socket.poll_write_with(cx, |mut stream| stream.write(bytes));
         };
         // Sending first leaves room in rustls' buffer, which holds at most 64 KiB.
         ready!(socket.poll_send_records(cx, tls))?;

@@ -18,7 +18,7 @@ const QUEUES: usize = 31;
 const MAX_QUEUED: usize = 512;
 
 /// Turns for which a message is kept. Its data passes the connection's task and then the stream's.
-const KEPT_TURNS: u64 = 3;
+const RETAINED_TURNS: u64 = 3;
 
 /// The minimum size of a packet's header and tag and of a stream frame's header.
 const OVERHEAD: usize = 28;
@@ -84,7 +84,7 @@ pub(super) fn next_turn() {
 
 /// Forgets all messages.
 pub(super) fn expire() {
-    TURN.set(TURN.get() + KEPT_TURNS);
+    TURN.set(TURN.get() + RETAINED_TURNS);
 }
 
 fn with_queue<T>(peer: SocketAddr, work: impl FnOnce(&mut VecDeque<Message>) -> T) -> T {
@@ -92,7 +92,7 @@ fn with_queue<T>(peer: SocketAddr, work: impl FnOnce(&mut VecDeque<Message>) -> 
         let queue = &mut queues[usize::from(peer.port()) % QUEUES];
         while queue
             .front()
-            .is_some_and(|it| it.turn + KEPT_TURNS <= TURN.get())
+            .is_some_and(|it| it.turn + RETAINED_TURNS <= TURN.get())
         {
             queue.pop_front();
         }
@@ -122,8 +122,8 @@ mod tests {
                 at(ms),
             );
         }
-        let found = [200; 4].map(|len| chunk_arrival(peer, len));
-        assert_eq!(found, [Some(at(2)), Some(at(2)), Some(at(3)), None]);
+        let arrivals = [200; 4].map(|len| chunk_arrival(peer, len));
+        assert_eq!(arrivals, [Some(at(2)), Some(at(2)), Some(at(3)), None]);
         expire();
         assert_eq!(chunk_arrival(other, 200), None);
     }

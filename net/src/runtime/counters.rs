@@ -25,6 +25,6 @@ pub struct DatagramCounters {
 }
 
 /// Adds to a counter.
-pub(crate) fn add(counter: &Cell<u64>, more: u64) {
-    counter.set(counter.get() + more);
+pub(crate) fn add(counter: &Cell<u64>, amount: u64) {
+    counter.set(counter.get() + amount);
 }

@@ -23,8 +23,8 @@ pub(super) fn receive(
     let mut headers: [libc::mmsghdr; RECEIVE_BATCH] = unsafe { std::mem::zeroed() };
     let mut controls = [ControlBuffer::default(); RECEIVE_BATCH];
     let mut prepared = 0;
-    let spaces = names.iter_mut().zip(&mut controls).zip(buffers);
-    for (header, ((name, control), buffer)) in headers.iter_mut().zip(spaces) {
+    let slots = names.iter_mut().zip(&mut controls).zip(buffers);
+    for (header, ((name, control), buffer)) in headers.iter_mut().zip(slots) {
         let message = &mut header.msg_hdr;
         message.msg_namelen = size_of_val(name).try_into().expect("an address is short");
         message.msg_name = std::ptr::from_mut(name).cast();
@@ -105,13 +105,14 @@ mod tests {
 
     #[test]
     fn datagrams_are_decoded_as_quinn_decodes_them() {
-        for (listen, from) in [
+        for (listen_addr, from) in [
             ("127.0.0.1:0", "127.0.0.1:0"),
             ("[::1]:0", "[::1]:0"),
             ("[::]:0", "127.0.0.1:0"),
         ] {
-            let (Ok(server), Ok(client)) = (UdpSocket::bind(listen), UdpSocket::bind(from)) else {
-                assert!(listen.starts_with('['), "only IPv6 may be missing");
+            let (Ok(server), Ok(client)) = (UdpSocket::bind(listen_addr), UdpSocket::bind(from))
+            else {
+                assert!(listen_addr.starts_with('['), "only IPv6 may be missing");
                 continue;
             };
             let [receiver, sender] =
@@ -134,8 +135,8 @@ mod tests {
             crate::timestamp::enable(&server);
             sender.send((&client).into(), &transmit).unwrap();
             assert_eq!(receive(&server, buffers, &mut metas[1..]).unwrap(), 1);
-            let [expected, found] = metas.map(|it| (it.len, it.stride, it.ecn, it.dst_ip));
-            assert_eq!((found, metas[1].addr), (expected, peer));
+            let [expected, actual] = metas.map(|it| (it.len, it.stride, it.ecn, it.dst_ip));
+            assert_eq!((actual, metas[1].addr), (expected, peer));
             assert!(arrivals::chunk_arrival(peer, 900).is_some());
         }
     }

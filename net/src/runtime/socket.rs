@@ -60,7 +60,7 @@ const EMPTY_BATCHES: usize = 8;
 
 /// Delay after an unexpected receive error. Such an error (no memory for the ring, a socket in an
 /// error state) may repeat immediately and must not cause a busy loop.
-const ERROR_PAUSE: Duration = Duration::from_millis(10);
+const ERROR_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Delay before retrying a send after the send buffer was full.
 const SEND_RETRY: Duration = Duration::from_millis(1);
@@ -102,7 +102,7 @@ struct Inner {
     /// Estimates the wait for the next datagram after a send or receive.
     wait_estimate: WaitEstimate,
     /// Bytes sent and received since the socket was last found empty.
-    moved: Cell<usize>,
+    transferred_bytes: Cell<usize>,
     /// When a datagram was last sent or received.
     last_active: Cell<Instant>,
     /// Set while the send buffer is full.
@@ -112,14 +112,14 @@ struct Inner {
 /// The event that an empty socket waits for.
 enum Waiting {
     Readable(millrace_runtime::Ready),
-    Pause(Sleep),
+    Backoff(Sleep),
 }
 
 impl Waiting {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
             Self::Readable(readable) => Pin::new(readable).poll(cx),
-            Self::Pause(pause) => Pin::new(pause).poll(cx),
+            Self::Backoff(pause) => Pin::new(pause).poll(cx),
         }
     }
 }
@@ -152,7 +152,7 @@ impl ShardSocket {
             counters,
             spinner: Spinner::new(spin),
             wait_estimate: WaitEstimate::new(spin),
-            moved: Cell::default(),
+            transferred_bytes: Cell::default(),
             last_active: Cell::new(millrace_runtime::now()),
             send_blocked_until: Cell::new(None),
         };
@@ -272,7 +272,7 @@ impl Inner {
             }
             _ => {
                 self.last_active.set(now);
-                self.has_moved(transmit.contents.len());
+                self.record_transfer(transmit.contents.len());
             }
         }
         sent
@@ -304,8 +304,8 @@ impl Inner {
                 self.count_received(&metas[..count]);
                 return Poll::Ready(count);
             }
-            if let Some(what) = &mut *waiting {
-                if what.poll(cx).is_pending() {
+            if let Some(wait) = &mut *waiting {
+                if wait.poll(cx).is_pending() {
                     time_slice.pause();
                     self.received.set(0);
                     return Poll::Pending;
@@ -326,15 +326,15 @@ impl Inner {
             match received {
                 Ok(count) => {
                     self.arrived(millrace_runtime::now());
-                    self.has_moved(metas[..count].iter().map(|meta| meta.len).sum());
+                    self.record_transfer(metas[..count].iter().map(|meta| meta.len).sum());
                     self.count_received(&metas[..count]);
                     if count < batch {
                         // Asking the ring whether more has arrived is cheaper than another call.
                         *waiting = Some(self.readable());
                     }
-                    match self.keep_own(buffers, metas, count) {
+                    match self.retain_local(buffers, metas, count) {
                         0 => empty_batches += 1,
-                        kept => return Poll::Ready(kept),
+                        retained => return Poll::Ready(retained),
                     }
                 }
                 Err(error) => *waiting = self.after(&error),
@@ -352,16 +352,17 @@ impl Inner {
             _ => {
                 add(&self.counters.receive_errors, 1);
                 tracing::debug!(%error, "receiving datagrams failed; trying again");
-                Some(Waiting::Pause(millrace_runtime::sleep(ERROR_PAUSE)))
+                Some(Waiting::Backoff(millrace_runtime::sleep(ERROR_BACKOFF)))
             }
         }
     }
 
     /// Waits for the next datagram. Spins if one is expected soon and little data was exchanged.
     fn readable(&self) -> Waiting {
-        if Spinner::is_small_transfer(self.moved.take()) {
-            let usual = self.wait_estimate.next().unwrap_or_default();
-            self.spinner.expect_within(usual.max(self.spinner.spin()));
+        if Spinner::is_small_transfer(self.transferred_bytes.take()) {
+            let estimate = self.wait_estimate.next().unwrap_or_default();
+            self.spinner
+                .expect_within(estimate.max(self.spinner.spin()));
         }
         Waiting::Readable(millrace_runtime::readable(self.socket.as_raw_fd()))
     }
@@ -371,8 +372,9 @@ impl Inner {
         self.received.set(self.received.get() + cost);
     }
 
-    fn has_moved(&self, len: usize) {
-        self.moved.set(self.moved.get() + len);
+    fn record_transfer(&self, len: usize) {
+        self.transferred_bytes
+            .set(self.transferred_bytes.get() + len);
     }
 
     /// Updates the wait estimate when datagrams arrive.
@@ -388,14 +390,14 @@ impl Inner {
         metas: &mut [RecvMeta],
     ) -> Option<usize> {
         let inbox = &self.route.as_ref()?.inbox;
-        inbox.wake_with(cx.waker());
+        inbox.register_waker(cx.waker());
         let count = inbox.take(buffers, metas);
         (count > 0).then_some(count)
     }
 
     /// Counts the received datagrams, forwards those of other shards and compacts the batch.
     /// Returns the number of remaining messages.
-    fn keep_own(
+    fn retain_local(
         &self,
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
@@ -409,18 +411,18 @@ impl Inner {
         let Some(route) = &self.route else {
             return count;
         };
-        let mut kept = 0;
+        let mut retained = 0;
         for at in 0..count {
             metas[at].len = route
                 .peers
-                .keep_own(&mut buffers[at], &metas[at], &self.counters);
+                .retain_local(&mut buffers[at], &metas[at], &self.counters);
             if metas[at].len > 0 {
-                buffers.swap(kept, at);
-                metas.swap(kept, at);
-                kept += 1;
+                buffers.swap(retained, at);
+                metas.swap(retained, at);
+                retained += 1;
             }
         }
-        kept
+        retained
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Transfers above this size take so long that wake-up latency does not matter, while the CPU spent
 /// on spinning does.
-const BULK: usize = 16 << 10;
+const BULK_BYTES: usize = 16 << 10;
 
 /// The time an executor stays awake for an expected event.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ impl Spinner {
     /// Returns whether a transfer of `len` bytes is small enough to spin for the next one.
     #[must_use]
     pub fn is_small_transfer(len: usize) -> bool {
-        len <= BULK
+        len <= BULK_BYTES
     }
 
     /// Spins for the default time, because more activity is likely to follow.

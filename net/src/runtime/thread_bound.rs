@@ -4,7 +4,7 @@ use std::fmt;
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 
-use millrace_runtime::{ExecutorId, place};
+use millrace_runtime::{ExecutorId, executor_id};
 
 /// A value that only its creating thread may access.
 ///
@@ -19,7 +19,7 @@ pub(crate) struct ThreadBound<T> {
 impl<T> ThreadBound<T> {
     pub(crate) fn new(value: T) -> Self {
         Self {
-            owner: place(),
+            owner: executor_id(),
             value: ManuallyDrop::new(value),
         }
     }
@@ -27,7 +27,7 @@ impl<T> ThreadBound<T> {
     #[inline]
     fn assert_owner(&self) {
         assert!(
-            self.owner == place(),
+            self.owner == executor_id(),
             "a shard-local value was used on another thread"
         );
     }
@@ -53,7 +53,7 @@ impl<T> DerefMut for ThreadBound<T> {
 
 impl<T> Drop for ThreadBound<T> {
     fn drop(&mut self) {
-        if self.owner == place() {
+        if self.owner == executor_id() {
             // SAFETY: this is the wrapper's drop, so the value is never used again.
             unsafe { ManuallyDrop::drop(&mut self.value) }
         } else {

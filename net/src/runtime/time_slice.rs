@@ -54,10 +54,10 @@ impl TimeSlice {
     }
 
     /// Awaits a future, and ends the slice if it is not immediately ready.
-    pub async fn awaiting<T>(&mut self, something: impl Future<Output = T>) -> T {
-        let mut something = pin!(something);
+    pub async fn awaiting<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let mut future = pin!(future);
         poll_fn(|cx| {
-            let outcome = something.as_mut().poll(cx);
+            let outcome = future.as_mut().poll(cx);
             if outcome.is_pending() {
                 self.pause();
             }

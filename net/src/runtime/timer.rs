@@ -50,7 +50,7 @@ impl AsyncTimer for ShardTimer {
         if self
             .registered
             .as_ref()
-            .is_some_and(|held| held.serves(deadline, now, cx.waker()))
+            .is_some_and(|registration| registration.covers(deadline, now, cx.waker()))
         {
             return Poll::Pending;
         }
@@ -73,7 +73,7 @@ impl AsyncTimer for ShardTimer {
 
 impl Registered {
     /// Whether this will wake `waker` in the future and no later than `deadline`.
-    fn serves(&self, deadline: Instant, now: Instant, waker: &Waker) -> bool {
+    fn covers(&self, deadline: Instant, now: Instant, waker: &Waker) -> bool {
         now < self.at && self.at <= deadline && self.waker.will_wake(waker)
     }
 }

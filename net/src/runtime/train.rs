@@ -50,7 +50,9 @@ impl Train {
         let limit = MAX_LEN.min(MAX_SEGMENTS * header.segment_size);
         let stays_open = is_full && self.contents.len() + 2 * len <= limit;
         let is_accepted = match self.header {
-            Some(own) => self.is_open && own == header && self.contents.len() + len <= limit,
+            Some(current) => {
+                self.is_open && current == header && self.contents.len() + len <= limit
+            }
             None => stays_open,
         };
         if is_accepted {

@@ -19,7 +19,7 @@ const WEIGHT: u32 = 8;
 #[derive(Debug)]
 pub struct WaitEstimate {
     max: Duration,
-    usual: Cell<Duration>,
+    average: Cell<Duration>,
 }
 
 impl WaitEstimate {
@@ -28,21 +28,21 @@ impl WaitEstimate {
     pub fn new(spin: Duration) -> Self {
         Self {
             max: spin * SPINS,
-            usual: Cell::new(spin),
+            average: Cell::new(spin),
         }
     }
 
     /// Records a wait of `time`, capped at the maximum.
     pub fn record_wait(&self, time: Duration) {
-        let usual = self.usual.get() * (WEIGHT - 1) + time.min(self.max);
-        self.usual.set(usual / WEIGHT);
+        let average = self.average.get() * (WEIGHT - 1) + time.min(self.max);
+        self.average.set(average / WEIGHT);
     }
 
     /// Returns how long to spin for the next event: 1.5 times the average, to allow for variance.
     /// Returns `None` if that exceeds the maximum.
     #[must_use]
     pub fn next(&self) -> Option<Duration> {
-        Some(self.usual.get() * 3 / 2).filter(|time| *time <= self.max)
+        Some(self.average.get() * 3 / 2).filter(|time| *time <= self.max)
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
 
     const MICRO: Duration = Duration::from_micros(1);
 
-    fn after(waits: impl IntoIterator<Item = u32>) -> Option<Duration> {
+    fn estimate_after(waits: impl IntoIterator<Item = u32>) -> Option<Duration> {
         let wait_estimate = WaitEstimate::new(100 * MICRO);
         waits
             .into_iter()
@@ -63,19 +63,19 @@ mod tests {
 
     #[test]
     fn short_waits_spin_slightly_longer_than_they_take() {
-        let time = after([150; 64]).unwrap();
+        let time = estimate_after([150; 64]).unwrap();
         assert!((200 * MICRO..=225 * MICRO).contains(&time), "{time:?}");
     }
 
     #[test]
     fn long_waits_sleep_until_they_become_short_again() {
-        assert_eq!(after([3000; 64]), None);
-        assert!(after([3000; 64].into_iter().chain([120; 16])).is_some());
+        assert_eq!(estimate_after([3000; 64]), None);
+        assert!(estimate_after([3000; 64].into_iter().chain([120; 16])).is_some());
     }
 
     #[test]
     fn a_single_long_wait_changes_little() {
-        assert!(after([120; 64].into_iter().chain([50_000])).is_some());
+        assert!(estimate_after([120; 64].into_iter().chain([50_000])).is_some());
     }
 
     #[test]

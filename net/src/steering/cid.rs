@@ -32,8 +32,12 @@ pub fn shard_of(datagram: &[u8], shards: ShardCount) -> Option<ShardId> {
     if datagram.len() < MIN_DATAGRAM_LEN {
         return None;
     }
-    let long = datagram[0] & LONG_HEADER != 0;
-    let byte = datagram[if long { LONG_CID_AT } else { SHORT_CID_AT }];
+    let is_long_header = datagram[0] & LONG_HEADER != 0;
+    let byte = datagram[if is_long_header {
+        LONG_CID_AT
+    } else {
+        SHORT_CID_AT
+    }];
     Some(ShardId(byte % shards.get()))
 }
 

@@ -50,12 +50,12 @@ impl Forwarding {
     pub fn between(shards: ShardCount) -> Vec<Self> {
         let channels = (0..shards.get()).map(|_| flume::bounded(FORWARD_QUEUE));
         let (outgoing, incoming): (Vec<_>, Vec<_>) = channels.unzip();
-        let ends = |(incoming, shard)| Self {
+        let for_shard = |(incoming, shard)| Self {
             shard: ShardId(shard),
             incoming,
             outgoing: outgoing.clone(),
         };
-        incoming.into_iter().zip(0..).map(ends).collect()
+        incoming.into_iter().zip(0..).map(for_shard).collect()
     }
 
     /// Returns the shard that owns these ends.
@@ -112,22 +112,22 @@ impl ForwardPeers {
     ///
     /// One message may contain datagrams of several connections from the same client, which may
     /// belong to different shards.
-    pub(crate) fn keep_own(
+    pub(crate) fn retain_local(
         &self,
         buffer: &mut [u8],
         meta: &RecvMeta,
         counters: &DatagramCounters,
     ) -> usize {
         let stride = meta.stride.max(1);
-        let mut kept = 0;
+        let mut retained_len = 0;
         for start in (0..meta.len).step_by(stride) {
             let end = meta.len.min(start + stride);
             match shard_of(&buffer[start..end], self.shards) {
                 Some(shard) if shard == self.shard => {
-                    if kept != start {
-                        buffer.copy_within(start..end, kept);
+                    if retained_len != start {
+                        buffer.copy_within(start..end, retained_len);
                     }
-                    kept += end - start;
+                    retained_len += end - start;
                 }
                 Some(shard) => self.forward(shard, &buffer[start..end], meta, counters),
                 None => add(&counters.garbage, 1),
@@ -136,7 +136,7 @@ impl ForwardPeers {
         if meta.len == 0 {
             add(&counters.garbage, 1);
         }
-        kept
+        retained_len
     }
 
     fn forward(&self, to: ShardId, data: &[u8], meta: &RecvMeta, counters: &DatagramCounters) {
@@ -174,10 +174,13 @@ impl ForwardInbox {
     }
 
     /// Registers the task to wake when a datagram arrives.
-    pub(crate) fn wake_with(&self, driver: &Waker) {
-        let mut held = self.driver.borrow_mut();
-        if !held.as_ref().is_some_and(|held| held.will_wake(driver)) {
-            *held = Some(driver.clone());
+    pub(crate) fn register_waker(&self, driver: &Waker) {
+        let mut registered = self.driver.borrow_mut();
+        if !registered
+            .as_ref()
+            .is_some_and(|registered| registered.will_wake(driver))
+        {
+            *registered = Some(driver.clone());
         }
     }
 
@@ -233,7 +236,7 @@ mod tests {
         let shards = ShardCount::new(2).expect("two");
         let (incoming, mut outgoing): (Vec<_>, Vec<_>) = Forwarding::between(shards)
             .into_iter()
-            .map(|ends| (ends.incoming, ends.outgoing))
+            .map(|forwarding| (forwarding.incoming, forwarding.outgoing))
             .unzip();
         let outgoing = outgoing.remove(0);
         (
@@ -265,12 +268,12 @@ mod tests {
         let mut train: Vec<_> = cids.iter().flat_map(|&cid| datagram(cid, STRIDE)).collect();
         train.extend(datagram(6, 30));
         let len = train.len();
-        let kept = peers.keep_own(&mut train, &meta(len, STRIDE), &counters);
-        let own: Vec<_> = [(2, STRIDE), (4, STRIDE), (6, 30)]
+        let retained_len = peers.retain_local(&mut train, &meta(len, STRIDE), &counters);
+        let local: Vec<_> = [(2, STRIDE), (4, STRIDE), (6, 30)]
             .iter()
             .flat_map(|&(cid, len)| datagram(cid, len))
             .collect();
-        assert_eq!(train[..kept], own);
+        assert_eq!(train[..retained_len], local);
         let forwarded: Vec<_> = incoming[1].try_iter().collect();
         assert_eq!(forwarded.len(), 3);
         for (forwarded, cid) in forwarded.iter().zip([1, 3, 5]) {
@@ -285,14 +288,18 @@ mod tests {
     fn non_quic_datagrams_are_dropped() {
         let (peers, incoming) = peers();
         let counters = DatagramCounters::default();
-        assert_eq!(peers.keep_own(&mut [], &meta(0, 0), &counters), 0);
+        assert_eq!(peers.retain_local(&mut [], &meta(0, 0), &counters), 0);
         assert_eq!(
-            peers.keep_own(&mut datagram(2, 20), &meta(20, 20), &counters),
+            peers.retain_local(&mut datagram(2, 20), &meta(20, 20), &counters),
             0
         );
-        let long = MAX_DATAGRAM_LEN + 1;
+        let oversized_len = MAX_DATAGRAM_LEN + 1;
         assert_eq!(
-            peers.keep_own(&mut datagram(1, long), &meta(long, long), &counters),
+            peers.retain_local(
+                &mut datagram(1, oversized_len),
+                &meta(oversized_len, oversized_len),
+                &counters
+            ),
             0
         );
         assert_eq!(counters.garbage.get(), 3);
@@ -304,7 +311,7 @@ mod tests {
         let (peers, _incoming) = peers();
         let counters = DatagramCounters::default();
         for _ in 0..FORWARD_QUEUE + 5 {
-            peers.keep_own(&mut datagram(1, STRIDE), &meta(STRIDE, STRIDE), &counters);
+            peers.retain_local(&mut datagram(1, STRIDE), &meta(STRIDE, STRIDE), &counters);
         }
         assert_eq!(counters.forwarded_out.get(), FORWARD_QUEUE as u64);
         assert_eq!(counters.dropped_full.get(), 5);

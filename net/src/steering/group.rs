@@ -1,7 +1,7 @@
 //! The group of UDP sockets that share one port.
 
 use super::bpf;
-use crate::bind::{BindError, bind_exactly, bind_widely};
+use crate::bind::{BindError, bind_dual_stack, bind_exactly};
 use millrace_model::ShardCount;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -26,7 +26,7 @@ pub struct SocketOptions {
     /// Whether to use kernel steering. Without it, any datagram may need forwarding.
     pub kernel_steering: bool,
     /// Whether `0.0.0.0` also receives IPv6 datagrams.
-    pub every_family: bool,
+    pub is_dual_stack: bool,
 }
 
 impl Default for SocketOptions {
@@ -35,7 +35,7 @@ impl Default for SocketOptions {
             receive_buffer: RECEIVE_BUFFER,
             send_buffer: SEND_BUFFER,
             kernel_steering: true,
-            every_family: true,
+            is_dual_stack: true,
         }
     }
 }
@@ -87,8 +87,8 @@ pub fn bind_group(
 ) -> Result<SocketGroup, BindError> {
     let fail = |source| BindError::new(addr, source);
     let bind = |addr| bind_first(addr, options);
-    let first = match options.every_family {
-        true => bind_widely(addr, bind, UdpSocket::local_addr),
+    let first = match options.is_dual_stack {
+        true => bind_dual_stack(addr, bind, UdpSocket::local_addr),
         false => bind_exactly(addr, bind, UdpSocket::local_addr),
     };
     let first = first.map_err(fail)?;
@@ -97,7 +97,7 @@ pub fn bind_group(
         sockets.push(bind_next(first.to, options).map_err(fail)?);
     }
     let steering = steer(&sockets[0], shards, options);
-    let buffers = granted(&sockets).map_err(fail)?;
+    let buffers = granted_buffers(&sockets).map_err(fail)?;
     Ok(SocketGroup {
         addr: first.advertised,
         sockets,
@@ -128,13 +128,13 @@ fn open(addr: SocketAddr, options: &SocketOptions) -> io::Result<Socket> {
         socket.set_only_v6(false)?;
     }
     socket.set_nonblocking(true)?;
-    enlarge(
+    grow_buffer(
         &socket,
         libc::SO_RCVBUFFORCE,
         libc::SO_RCVBUF,
         options.receive_buffer,
     );
-    enlarge(
+    grow_buffer(
         &socket,
         libc::SO_SNDBUFFORCE,
         libc::SO_SNDBUF,
@@ -144,10 +144,10 @@ fn open(addr: SocketAddr, options: &SocketOptions) -> io::Result<Socket> {
 }
 
 /// Requests a buffer of `bytes`, above the system limit if the process is privileged. A failure
-/// leaves the buffer unchanged, which [`granted`] then reports.
-fn enlarge(socket: &Socket, force: libc::c_int, set_option: libc::c_int, bytes: usize) {
+/// leaves the buffer unchanged, which [`granted_buffers`] then reports.
+fn grow_buffer(socket: &Socket, force_option: libc::c_int, set_option: libc::c_int, bytes: usize) {
     let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-    for option in [force, set_option] {
+    for option in [force_option, set_option] {
         // SAFETY: the kernel reads one `c_int` from a live local.
         let outcome = unsafe {
             libc::setsockopt(
@@ -176,7 +176,7 @@ fn steer(first: &UdpSocket, shards: ShardCount, options: &SocketOptions) -> Stee
 
 /// Returns the smallest buffer sizes in the group. Linux reports twice the requested size to
 /// account for its overhead, so the values are halved.
-fn granted(sockets: &[UdpSocket]) -> io::Result<Buffers> {
+fn granted_buffers(sockets: &[UdpSocket]) -> io::Result<Buffers> {
     let mut buffers = Buffers {
         receive: usize::MAX,
         send: usize::MAX,

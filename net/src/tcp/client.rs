@@ -7,7 +7,7 @@ use bytes::{Buf as _, BytesMut};
 use rustls::ClientConnection;
 use rustls_pki_types::ServerName;
 
-use super::{Room, TcpSocket};
+use super::{ReadBuffer, TcpSocket};
 use crate::tls::ClientTls;
 
 /// Maximum bytes that are received, and decrypted, before other tasks run.
@@ -69,15 +69,15 @@ impl TcpClient {
         Ok(())
     }
 
-    /// Waits for data and appends it to `into`. With TLS, it may append nothing.
+    /// Waits for data and appends it to `buffer`. With TLS, it may append nothing.
     ///
     /// # Errors
     /// The connection is broken or closed, or the TLS session has failed.
-    pub async fn receive(&mut self, into: &mut BytesMut) -> io::Result<()> {
+    pub async fn receive(&mut self, buffer: &mut BytesMut) -> io::Result<()> {
         self.socket.readable().await;
         let Some(tls) = &mut self.tls else {
-            into.reserve(usize::from(into.capacity() == into.len()));
-            return read(&self.socket, into);
+            buffer.reserve(usize::from(buffer.capacity() == buffer.len()));
+            return read(&self.socket, buffer);
         };
         let mut encrypted = BytesMut::with_capacity(self.socket.unread().clamp(4 << 10, READ_LEN));
         read(&self.socket, &mut encrypted)?;
@@ -87,21 +87,24 @@ impl TcpClient {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
             let state = tls.process_new_packets().map_err(io::Error::other)?;
-            let (mut left, mut reader) = (state.plaintext_bytes_to_read(), tls.reader());
-            while left > 0 {
+            let (mut remaining, mut reader) = (state.plaintext_bytes_to_read(), tls.reader());
+            while remaining > 0 {
                 let plain = reader.fill_buf()?;
-                into.extend_from_slice(plain);
+                buffer.extend_from_slice(plain);
                 let len = plain.len();
                 reader.consume(len);
-                left -= len;
+                remaining -= len;
             }
         }
         Ok(())
     }
 }
 
-fn read(socket: &TcpSocket, of: &mut BytesMut) -> io::Result<()> {
-    match socket.receive([Room { of, len: READ_LEN }])? {
+fn read(socket: &TcpSocket, buffer: &mut BytesMut) -> io::Result<()> {
+    match socket.receive([ReadBuffer {
+        of: buffer,
+        len: READ_LEN,
+    }])? {
         Some(0) => Err(ErrorKind::UnexpectedEof.into()),
         _ => Ok(()),
     }

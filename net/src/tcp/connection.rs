@@ -53,7 +53,7 @@ impl TcpAcceptor {
     }
 
     #[cfg(feature = "simulated")]
-    pub(super) fn of_simulated(
+    pub(super) fn from_simulated(
         listener: millrace_runtime::simulated::network::Listener,
         spinner: Spinner,
     ) -> Self {
@@ -98,14 +98,14 @@ impl TcpAcceptor {
 
 /// Space for up to `len` more bytes at the end of a buffer, limited by its capacity.
 #[derive(Debug)]
-pub struct Room<'a> {
+pub struct ReadBuffer<'a> {
     /// The buffer.
     pub of: &'a mut BytesMut,
     /// The maximum number of bytes to append.
     pub len: usize,
 }
 
-impl Room<'_> {
+impl ReadBuffer<'_> {
     pub(super) fn spare_len(&self) -> usize {
         self.len.min(self.of.capacity() - self.of.len())
     }
@@ -177,7 +177,7 @@ impl TcpConnection {
     /// # Errors
     /// The process is out of file descriptors.
     pub fn leave(&self) -> io::Result<TcpSocket> {
-        self.read_by(1);
+        self.set_read_threshold(1);
         self.socket.try_clone()
     }
 
@@ -185,8 +185,8 @@ impl TcpConnection {
     ///
     /// # Errors
     /// The identity cannot be used.
-    pub fn begin_tls(&self, identity: &TcpIdentity, prefix: BytesMut) -> io::Result<()> {
-        let layer = TlsLayer::begin(identity, prefix)?;
+    pub fn start_tls(&self, identity: &TcpIdentity, prefix: BytesMut) -> io::Result<()> {
+        let layer = TlsLayer::start(identity, prefix)?;
         self.tls.replace(Some(layer));
         Ok(())
     }
@@ -260,8 +260,8 @@ impl TcpConnection {
     /// high read threshold is not capped by `net.core.rmem_max` and keeps automatic tuning on.
     pub fn grow_receive_buffer(&self) {
         let min = self.min.get();
-        self.read_by(1 << 20);
-        self.read_by(min);
+        self.set_read_threshold(1 << 20);
+        self.set_read_threshold(min);
     }
 
     /// Returns the bytes received so far.
@@ -280,7 +280,7 @@ impl TcpConnection {
     /// Returns the number of received bytes that the TLS layer holds.
     #[must_use]
     pub fn buffered(&self) -> usize {
-        self.tls.borrow().as_ref().map_or(0, TlsLayer::here)
+        self.tls.borrow().as_ref().map_or(0, TlsLayer::buffered)
     }
 
     /// Returns the state of the path to the client.
@@ -303,11 +303,14 @@ impl TcpConnection {
     ///
     /// # Panics
     /// If the first room has no space, because the result would look like end of stream.
-    pub fn try_read<const N: usize>(&self, rooms: [Room<'_>; N]) -> io::Result<Option<usize>> {
-        assert!(rooms[0].spare_len() > 0, "there is room to read into");
+    pub fn try_read<const N: usize>(
+        &self,
+        buffers: [ReadBuffer<'_>; N],
+    ) -> io::Result<Option<usize>> {
+        assert!(buffers[0].spare_len() > 0, "there is room to read into");
         let read = match &mut *self.tls.borrow_mut() {
-            None => self.socket.receive(rooms)?,
-            Some(tls) => tls.read(&self.socket, rooms)?,
+            None => self.socket.receive(buffers)?,
+            Some(tls) => tls.read(&self.socket, buffers)?,
         };
         let Some(read) = read else {
             return Ok(None);
@@ -320,7 +323,7 @@ impl TcpConnection {
     /// because more is likely to follow soon.
     pub fn record_read(&self, len: usize) {
         self.is_bulk.set(!Spinner::is_small_transfer(len));
-        self.was_active(len);
+        self.record_activity(len);
     }
 
     /// Waits for data, end of stream or an error.
@@ -328,20 +331,20 @@ impl TcpConnection {
     /// # Panics
     /// If called outside a runtime.
     pub async fn readable(&self) {
-        self.read_by(1);
+        self.set_read_threshold(1);
         self.read_ready().await;
     }
 
-    /// Like `readable`, for a caller that needs `wanted` more bytes. Returns when all or a large
+    /// Like `readable`, for a caller that needs `expected_len` more bytes. Returns when all or a large
     /// part of them have arrived.
     ///
     /// # Panics
     /// If called outside a runtime.
-    pub async fn readable_for(&self, wanted: usize) {
+    pub async fn readable_for(&self, expected_len: usize) {
         // Ciphertext is never shorter than its plaintext.
-        match wanted.saturating_sub(self.buffered()) {
-            ..SHORT_READ => self.read_by(1),
-            missing => self.read_by(missing.min(LONG_READ)),
+        match expected_len.saturating_sub(self.buffered()) {
+            ..SHORT_READ => self.set_read_threshold(1),
+            missing => self.set_read_threshold(missing.min(LONG_READ)),
         }
         self.read_ready().await;
     }
@@ -359,7 +362,7 @@ impl TcpConnection {
         }
     }
 
-    fn read_by(&self, min: usize) {
+    fn set_read_threshold(&self, min: usize) {
         // If the system call fails, the previous threshold stays in effect.
         if self.min.get() != min && self.socket.set_min_readable(min).is_ok() {
             self.min.set(min);
@@ -375,16 +378,16 @@ impl TcpConnection {
         if let Some(tls) = &mut *self.tls.borrow_mut() {
             let written = tls.write(&self.socket, rope)?;
             self.sent.set(self.sent.get() + written as u64);
-            self.was_active(len);
+            self.record_activity(len);
             return Ok(rope.is_empty());
         }
         while !rope.is_empty() {
             match self.socket.send_rope(rope)? {
-                Some(written) => self.wrote(rope, written),
+                Some(written) => self.record_write(rope, written),
                 None => return Ok(false),
             }
         }
-        self.was_active(len);
+        self.record_activity(len);
         Ok(true)
     }
 
@@ -416,13 +419,13 @@ impl TcpConnection {
         self.socket.shut_down();
     }
 
-    fn was_active(&self, len: usize) {
+    fn record_activity(&self, len: usize) {
         if !self.is_bulk.get() && Spinner::is_small_transfer(len) {
             self.spinner.active();
         }
     }
 
-    fn wrote(&self, rope: &mut Rope, written: usize) {
+    fn record_write(&self, rope: &mut Rope, written: usize) {
         self.sent.set(self.sent.get() + written as u64);
         rope.advance(written);
     }

@@ -1,6 +1,6 @@
 //! The listening sockets of one TCP port.
 
-use crate::bind::{BindError, bind_exactly, bind_widely};
+use crate::bind::{BindError, bind_dual_stack, bind_exactly};
 use millrace_model::ShardCount;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -21,8 +21,8 @@ pub struct TcpGroup {
 /// The IP versions that a wildcard address accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Families {
-    Both,
-    One,
+    DualStack,
+    Single,
 }
 
 impl TcpGroup {
@@ -31,7 +31,7 @@ impl TcpGroup {
     /// # Errors
     /// The port is in use, or a socket call fails.
     pub fn bind_one_family(addr: SocketAddr, shards: ShardCount) -> Result<Self, BindError> {
-        bind(addr, shards, Families::One)
+        bind(addr, shards, Families::Single)
     }
 }
 
@@ -40,7 +40,7 @@ impl TcpGroup {
 /// # Errors
 /// The port is in use, even by another `SO_REUSEPORT` group, or a socket call fails.
 pub fn bind_tcp_group(addr: SocketAddr, shards: ShardCount) -> Result<TcpGroup, BindError> {
-    bind(addr, shards, Families::Both)
+    bind(addr, shards, Families::DualStack)
 }
 
 fn bind(addr: SocketAddr, shards: ShardCount, families: Families) -> Result<TcpGroup, BindError> {
@@ -48,8 +48,8 @@ fn bind(addr: SocketAddr, shards: ShardCount, families: Families) -> Result<TcpG
     let local_addr = |socket: &Socket| Ok(socket.local_addr()?.as_socket().unwrap_or(addr));
     let bind_first = |addr| bind_first(addr, families);
     let first = match families {
-        Families::Both => bind_widely(addr, bind_first, local_addr),
-        Families::One => bind_exactly(addr, bind_first, local_addr),
+        Families::DualStack => bind_dual_stack(addr, bind_first, local_addr),
+        Families::Single => bind_exactly(addr, bind_first, local_addr),
     };
     let first = first.map_err(fail)?;
     let mut sockets = vec![first.socket];
@@ -86,7 +86,7 @@ fn bind_next(addr: SocketAddr, families: Families) -> io::Result<Socket> {
 fn open(addr: SocketAddr, families: Families) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {
-        socket.set_only_v6(families == Families::One)?;
+        socket.set_only_v6(families == Families::Single)?;
     }
     socket.set_reuse_address(true)?;
     Ok(socket)
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_an_error_even_if_the_other_would_share() {
+    fn a_port_in_use_is_an_error_even_with_reuseport() {
         let group = bind_tcp_group("127.0.0.1:0".parse().unwrap(), shards(2)).unwrap();
         assert!(matches!(
             bind_tcp_group(group.addr, shards(2)),

@@ -18,7 +18,7 @@ mod tls;
 
 pub use client::TcpClient;
 pub(crate) use connection::WRITE_RETRY_DELAY;
-pub use connection::{Room, TcpAcceptor, TcpConnection};
+pub use connection::{ReadBuffer, TcpAcceptor, TcpConnection};
 pub use group::{TcpGroup, bind_tcp_group};
 pub use rope::Rope;
 pub use socket::{TcpPath, TcpSocket};

@@ -36,7 +36,7 @@ impl Rope {
     }
 
     /// Returns the remaining bytes if they are in one chunk.
-    pub(super) fn only_chunk(&self) -> Option<&[u8]> {
+    pub(super) fn single_chunk(&self) -> Option<&[u8]> {
         (self.chunks.len() == 1).then(|| &self.chunks[0][..])
     }
 
@@ -52,7 +52,7 @@ impl Rope {
     pub(super) fn cursor(&self) -> RopeCursor<'_> {
         RopeCursor {
             current: &[],
-            later: self.chunks.iter(),
+            remaining_chunks: self.chunks.iter(),
         }
     }
 
@@ -87,7 +87,7 @@ impl Extend<Bytes> for Rope {
 /// Reads a rope without removing its bytes.
 pub(super) struct RopeCursor<'a> {
     current: &'a [u8],
-    later: vec_deque::Iter<'a, Bytes>,
+    remaining_chunks: vec_deque::Iter<'a, Bytes>,
 }
 
 impl RopeCursor<'_> {
@@ -96,7 +96,10 @@ impl RopeCursor<'_> {
         while len > self.current.len() {
             out.extend_from_slice(self.current);
             len -= self.current.len();
-            self.current = self.later.next().expect("the rope has `len` more bytes");
+            self.current = self
+                .remaining_chunks
+                .next()
+                .expect("the rope has `len` more bytes");
         }
         out.extend_from_slice(&self.current[..len]);
         self.current = &self.current[len..];
@@ -111,21 +114,21 @@ mod tests {
 
     #[test]
     fn bytes_leave_in_order_with_any_write_size() {
-        let all: Vec<u8> = (0..=255).collect();
+        let data: Vec<u8> = (0..=255).collect();
         for step in 1..40 {
             let mut rope = Rope::default();
-            rope.extend(all.chunks(7).map(Bytes::copy_from_slice));
+            rope.extend(data.chunks(7).map(Bytes::copy_from_slice));
             rope.push(Bytes::new());
-            let mut seen = Vec::new();
+            let mut written = Vec::new();
             while !rope.is_empty() {
                 let mut slices = NO_SLICES.map(IoSlice::new);
                 let count = rope.slices(&mut slices);
                 let next = slices[..count].iter().flat_map(|slice| slice.iter());
-                let taken: Vec<u8> = next.copied().take(step).collect();
-                seen.extend_from_slice(&taken);
-                rope.advance(taken.len());
+                let bytes: Vec<u8> = next.copied().take(step).collect();
+                written.extend_from_slice(&bytes);
+                rope.advance(bytes.len());
             }
-            assert_eq!(seen, all);
+            assert_eq!(written, data);
             assert!(rope.chunks.is_empty());
         }
     }

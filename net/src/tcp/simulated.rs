@@ -9,7 +9,7 @@ use millrace_runtime::simulated::network::{
     Call, Incoming, Listener, Outgoing, ReadEnd, Transport, WriteEnd, connect as call, listen,
 };
 
-use super::connection::{Room, TcpAcceptor};
+use super::connection::{ReadBuffer, TcpAcceptor};
 use crate::runtime::Spinner;
 
 /// TCP connections have no idle timeout.
@@ -52,7 +52,7 @@ impl TcpAcceptor {
     /// If called outside a simulation.
     #[must_use]
     pub fn simulated(port: u16, spinner: Spinner) -> Self {
-        Self::of_simulated(listen(port, Transport::Tcp, None), spinner)
+        Self::from_simulated(listen(port, Transport::Tcp, None), spinner)
     }
 }
 
@@ -77,21 +77,21 @@ impl Streams {
 
     pub(super) fn receive<const N: usize>(
         &self,
-        rooms: [Room<'_>; N],
+        buffers: [ReadBuffer<'_>; N],
     ) -> io::Result<Option<usize>> {
         let mut read = 0;
-        for mut room in rooms {
-            while room.spare_len() > 0 {
-                let some = self
+        for mut buffer in buffers {
+            while buffer.spare_len() > 0 {
+                let chunk = self
                     .0
                     .1
-                    .try_read(room.spare_len())
+                    .try_read(buffer.spare_len())
                     .map_err(|end| match end {
                         ReadEnd::Reset(_) | ReadEnd::Lost(_) => ErrorKind::ConnectionReset,
                     });
-                match some {
+                match chunk {
                     Ok(Some(bytes)) if !bytes.is_empty() => {
-                        read += room.put(&bytes);
+                        read += buffer.put(&bytes);
                     }
                     // Return the bytes already read before reporting end of stream or an error.
                     _ if read > 0 => return Ok(Some(read)),
@@ -106,12 +106,12 @@ impl Streams {
     pub(super) fn send(&self, slices: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
         let mut sent = 0;
         for slice in slices {
-            let some = self.0.0.try_write(slice).map_err(|end| match end {
+            let written = self.0.0.try_write(slice).map_err(|end| match end {
                 WriteEnd::Stopped(_) | WriteEnd::Closed => ErrorKind::BrokenPipe,
                 WriteEnd::Lost(_) => ErrorKind::ConnectionReset,
             })?;
-            sent += some;
-            if some < slice.len() {
+            sent += written;
+            if written < slice.len() {
                 break;
             }
         }

@@ -10,7 +10,7 @@ use bytes::BufMut;
 use millrace_runtime::{readable, writable};
 use socket2::{Domain, SockRef, Socket, Type};
 
-use super::connection::Room;
+use super::connection::ReadBuffer;
 use super::rope::{NO_SLICES, Rope};
 use crate::bind::plain;
 use crate::timestamp::{Clocks, ControlBuffer};
@@ -24,7 +24,7 @@ thread_local! {
 /// A connected TCP socket, real or simulated. It can be moved to another shard.
 #[derive(Debug)]
 pub struct TcpSocket {
-    carrier: Carrier,
+    backend: Backend,
     /// The receive timestamp of the last read.
     pub(super) arrival: Cell<Option<Instant>>,
 }
@@ -39,7 +39,7 @@ pub struct TcpPath {
 }
 
 #[derive(Debug)]
-enum Carrier {
+enum Backend {
     System(TcpStream),
     #[cfg(feature = "simulated")]
     Simulated(super::simulated::Streams),
@@ -48,7 +48,7 @@ enum Carrier {
 impl From<TcpStream> for TcpSocket {
     fn from(stream: TcpStream) -> Self {
         Self {
-            carrier: Carrier::System(stream),
+            backend: Backend::System(stream),
             arrival: Cell::default(),
         }
     }
@@ -58,7 +58,7 @@ impl From<TcpStream> for TcpSocket {
 impl From<super::simulated::Streams> for TcpSocket {
     fn from(streams: super::simulated::Streams) -> Self {
         Self {
-            carrier: Carrier::Simulated(streams),
+            backend: Backend::Simulated(streams),
             arrival: Cell::default(),
         }
     }
@@ -93,28 +93,28 @@ impl TcpSocket {
 
     /// Returns the local and peer addresses.
     pub(super) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
-        match &self.carrier {
-            Carrier::System(stream) => {
+        match &self.backend {
+            Backend::System(stream) => {
                 Ok((plain(stream.local_addr()?), plain(stream.peer_addr()?)))
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => Ok(streams.addresses()),
+            Backend::Simulated(streams) => Ok(streams.addresses()),
         }
     }
 
     /// Sets `TCP_NODELAY`.
     pub(super) fn set_nodelay(&self) -> io::Result<()> {
-        match &self.carrier {
-            Carrier::System(stream) => stream.set_nodelay(true),
+        match &self.backend {
+            Backend::System(stream) => stream.set_nodelay(true),
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => Ok(()),
+            Backend::Simulated(_) => Ok(()),
         }
     }
 
     /// See [`super::TcpConnection::limit_buffers`].
     pub(super) fn limit_buffers(&self, len: usize) -> io::Result<()> {
-        match &self.carrier {
-            Carrier::System(stream) => {
+        match &self.backend {
+            Backend::System(stream) => {
                 let socket = SockRef::from(stream);
                 // The kernel doubles the value to allow for its overhead.
                 // A smaller buffer than at the handshake would drop segments inside the advertised window.
@@ -123,19 +123,19 @@ impl TcpSocket {
                 socket.set_tcp_notsent_lowat(u32::try_from(len / 2).unwrap_or(u32::MAX))
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => Ok(()),
+            Backend::Simulated(_) => Ok(()),
         }
     }
 
     /// Duplicates the socket for another shard.
     pub(super) fn try_clone(&self) -> io::Result<Self> {
-        match &self.carrier {
-            Carrier::System(stream) => Ok(Self {
-                carrier: Carrier::System(stream.try_clone()?),
+        match &self.backend {
+            Backend::System(stream) => Ok(Self {
+                backend: Backend::System(stream.try_clone()?),
                 arrival: self.arrival.clone(),
             }),
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => Ok(streams.clone().into()),
+            Backend::Simulated(streams) => Ok(streams.clone().into()),
         }
     }
 
@@ -144,45 +144,45 @@ impl TcpSocket {
     /// # Panics
     /// If called outside a runtime.
     pub async fn readable(&self) {
-        match &self.carrier {
-            Carrier::System(stream) => readable(stream.as_raw_fd()).await,
+        match &self.backend {
+            Backend::System(stream) => readable(stream.as_raw_fd()).await,
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => streams.readable().await,
+            Backend::Simulated(streams) => streams.readable().await,
         }
     }
 
     /// Waits until the socket is writable or has an error.
     pub(super) async fn writable(&self) {
-        match &self.carrier {
-            Carrier::System(stream) => writable(stream.as_raw_fd()).await,
+        match &self.backend {
+            Backend::System(stream) => writable(stream.as_raw_fd()).await,
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => streams.writable().await,
+            Backend::Simulated(streams) => streams.writable().await,
         }
     }
 
     /// Shuts down both directions.
     pub(super) fn shut_down(&self) {
-        match &self.carrier {
+        match &self.backend {
             // An error means that the connection is already closed.
-            Carrier::System(stream) => drop(stream.shutdown(Shutdown::Both)),
+            Backend::System(stream) => drop(stream.shutdown(Shutdown::Both)),
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => streams.shut_down(),
+            Backend::Simulated(streams) => streams.shut_down(),
         }
     }
 
     /// Reads available bytes into the rooms, in order. Returns `None` if no data is available.
     pub(super) fn receive<const N: usize>(
         &self,
-        mut rooms: [Room<'_>; N],
+        mut buffers: [ReadBuffer<'_>; N],
     ) -> io::Result<Option<usize>> {
-        let stream = match &self.carrier {
-            Carrier::System(stream) => stream,
+        let stream = match &self.backend {
+            Backend::System(stream) => stream,
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => return streams.receive(rooms),
+            Backend::Simulated(streams) => return streams.receive(buffers),
         };
-        let mut slices = rooms.each_mut().map(|room| libc::iovec {
-            iov_base: room.spare().as_mut_ptr().cast(),
-            iov_len: room.spare().len(),
+        let mut slices = buffers.each_mut().map(|buffer| libc::iovec {
+            iov_base: buffer.spare().as_mut_ptr().cast(),
+            iov_len: buffer.spare().len(),
         });
         // SAFETY: an all-zero `msghdr` is valid; it has no name, control data or slices.
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
@@ -201,13 +201,13 @@ impl TcpSocket {
         // SAFETY: the kernel has just filled in the message, and `control` is live.
         self.arrival
             .set(unsafe { Clocks::reference().arrival(&message) });
-        let mut left = read;
-        for room in rooms {
-            let filled = left.min(room.spare_len());
+        let mut remaining = read;
+        for buffer in buffers {
+            let filled = remaining.min(buffer.spare_len());
             // SAFETY: the kernel has just initialized this many bytes of spare capacity, filling
             // the rooms in order.
-            unsafe { room.of.advance_mut(filled) };
-            left -= filled;
+            unsafe { buffer.of.advance_mut(filled) };
+            remaining -= filled;
         }
         Ok(Some(read))
     }
@@ -215,8 +215,8 @@ impl TcpSocket {
     /// Sets `SO_RCVLOWAT`. With fewer than `len` bytes, the socket becomes readable only at end of
     /// stream, on an error or under memory pressure.
     pub(super) fn set_min_readable(&self, len: usize) -> io::Result<()> {
-        match &self.carrier {
-            Carrier::System(stream) => {
+        match &self.backend {
+            Backend::System(stream) => {
                 let len = libc::c_int::try_from(len).unwrap_or(libc::c_int::MAX);
                 let size = size_of_val(&len)
                     .try_into()
@@ -232,15 +232,15 @@ impl TcpSocket {
                 }
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => Ok(()),
+            Backend::Simulated(_) => Ok(()),
         }
     }
 
     /// Returns whether less than half of the receive buffer is in use. Linux closes the receive
     /// window only above that.
     pub(super) fn is_window_open(&self) -> bool {
-        match &self.carrier {
-            Carrier::System(stream) => {
+        match &self.backend {
+            Backend::System(stream) => {
                 // The first two fields of `SO_MEMINFO`: the memory in use and the buffer's size.
                 let mut memory = [0_u32; 2];
                 let mut len: libc::socklen_t = 8;
@@ -257,14 +257,14 @@ impl TcpSocket {
                 result == 0 && memory[0] < memory[1] / 2
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => false,
+            Backend::Simulated(_) => false,
         }
     }
 
     /// Returns the state of the path, or zeros if the kernel does not report it.
     pub(super) fn path(&self) -> TcpPath {
-        match &self.carrier {
-            Carrier::System(stream) => {
+        match &self.backend {
+            Backend::System(stream) => {
                 // `struct tcp_info`, up to `tcpi_notsent_bytes` and `tcpi_min_rtt`.
                 let mut info = [0_u32; 38];
                 let mut len: libc::socklen_t = 4 * 38;
@@ -288,28 +288,28 @@ impl TcpSocket {
                 }
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => TcpPath::default(),
+            Backend::Simulated(_) => TcpPath::default(),
         }
     }
 
     /// Returns the number of bytes received but not yet read.
     pub(super) fn unread(&self) -> usize {
-        match &self.carrier {
-            Carrier::System(stream) => {
+        match &self.backend {
+            Backend::System(stream) => {
                 let mut len: libc::c_int = 0;
                 // SAFETY: the kernel writes an int, which lives until the call returns.
                 unsafe { libc::ioctl(stream.as_raw_fd(), libc::FIONREAD, &raw mut len) };
                 usize::try_from(len).unwrap_or(0)
             }
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(_) => 0,
+            Backend::Simulated(_) => 0,
         }
     }
 
     /// Writes as much of the rope as the socket accepts and returns the byte count, or `None` if it
     /// would block.
     pub(super) fn send_rope(&self, rope: &Rope) -> io::Result<Option<usize>> {
-        if let Some(chunk) = rope.only_chunk() {
+        if let Some(chunk) = rope.single_chunk() {
             return self.send(&[IoSlice::new(chunk)], 0);
         }
         let mut slices = NO_SLICES.map(IoSlice::new);
@@ -323,10 +323,10 @@ impl TcpSocket {
         slices: &[IoSlice<'_>],
         flags: libc::c_int,
     ) -> io::Result<Option<usize>> {
-        let stream = match &self.carrier {
-            Carrier::System(stream) => stream,
+        let stream = match &self.backend {
+            Backend::System(stream) => stream,
             #[cfg(feature = "simulated")]
-            Carrier::Simulated(streams) => return streams.send(slices),
+            Backend::Simulated(streams) => return streams.send(slices),
         };
         // SAFETY: an all-zero `msghdr` is valid; it has no name, control data or slices.
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };

@@ -183,7 +183,7 @@ impl ClientCertVerifier for ClientVerifier {
             )));
         }
         let certificate = Certificate::parse(der).map_err(|_| CertificateError::BadEncoding)?;
-        let key = KeyType::of(certificate.public_key());
+        let key = KeyType::from_public_key(certificate.public_key());
         if !key.is_verifiable() {
             return Err(rejection(format!(
                 "the certificate is for {key}; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"

@@ -57,7 +57,7 @@ impl Credentials {
             } => {
                 let bytes = read(path)?;
                 let store = parse(&bytes, path, password.as_ref(), "ssl.keystore.password")?;
-                let entry = only_key(store, Format::of(&bytes), path)?;
+                let entry = single_key(store, Format::detect(&bytes), path)?;
                 let opened = open(entry.key, path, key_password.as_ref().or(password.as_ref()))?;
                 Self::new(entry.chain, path, &opened, path)
             }
@@ -88,14 +88,14 @@ impl Credentials {
             .map_err(malformed(path))?
             .public_key();
         let Some(signer) = keys::signing_key(key) else {
-            let what = format!(
+            let reason = format!(
                 "the private key cannot be used (the certificate is for {}); the broker needs an \
                  RSA key of 2048, 3072 or 4096 bits, an EC key on P-256, P-384 or P-521, or an \
                  Ed25519 key. A key cannot be converted: create one with `keytool -genkeypair \
                  -keyalg RSA` or `openssl genpkey -algorithm RSA`, and a certificate for it",
-                keys::KeyType::of(public_key)
+                keys::KeyType::from_public_key(public_key)
             );
-            return Err(TlsError::content(key_path, what));
+            return Err(TlsError::content(key_path, reason));
         };
         if signer.public_key().as_deref() != Some(public_key) {
             return Err(mismatch(path, key_path));
@@ -175,8 +175,8 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, TlsError> {
         source,
     })?;
     if len as u64 > MAX_FILE_LEN {
-        let what = format!("the file is larger than {} MiB", MAX_FILE_LEN >> 20);
-        return Err(TlsError::content(path, what));
+        let reason = format!("the file is larger than {} MiB", MAX_FILE_LEN >> 20);
+        return Err(TlsError::content(path, reason));
     }
     Ok(bytes)
 }
@@ -184,8 +184,8 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, TlsError> {
 fn pem_chain(bytes: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let chain = parse_pem(bytes, path)?.trusted;
     if chain.is_empty() {
-        let what = "no certificate (BEGIN CERTIFICATE) in it";
-        return Err(TlsError::content(path, what));
+        let reason = "no certificate (BEGIN CERTIFICATE) in it";
+        return Err(TlsError::content(path, reason));
     }
     Ok(chain)
 }
@@ -196,14 +196,14 @@ fn pem_key(
     password: Option<&Password>,
 ) -> Result<PrivateKeyDer<'static>, TlsError> {
     let Some(entry) = parse_pem(bytes, path)?.keys.pop() else {
-        let what = "no private key (BEGIN PRIVATE KEY) in it";
-        return Err(TlsError::content(path, what));
+        let reason = "no private key (BEGIN PRIVATE KEY) in it";
+        return Err(TlsError::content(path, reason));
     };
     open(entry.key, path, password)
 }
 
 fn parse_pem(bytes: &[u8], path: &Path) -> Result<Store, TlsError> {
-    match Format::of(bytes) {
+    match Format::detect(bytes) {
         Format::Pem | Format::Der => parse(bytes, path, None, "ssl.keystore.password"),
         _ => Err(TlsError::content(
             path,
@@ -220,7 +220,7 @@ fn parse(
     password: Option<&Password>,
     setting: &str,
 ) -> Result<Store, TlsError> {
-    let describe = |error| match (error, Format::of(bytes)) {
+    let describe = |error| match (error, Format::detect(bytes)) {
         (StoreError::Password, _) if password.is_none() => {
             format!("the store is protected by a password; set {setting}")
         }
@@ -231,12 +231,12 @@ fn parse(
         (StoreError::Malformed(reason), _) => {
             format!("the store is truncated or damaged: {reason}")
         }
-        (StoreError::Unsupported(what), Format::Pkcs12) => format!(
-            "{what} is not supported; convert the store with `openssl pkcs12 -legacy -in STORE \
+        (StoreError::Unsupported(feature), Format::Pkcs12) => format!(
+            "{feature} is not supported; convert the store with `openssl pkcs12 -legacy -in STORE \
              -out store.pem` and use that file"
         ),
-        (StoreError::Unsupported(what), _) => format!(
-            "{what} is not supported; convert the store with `keytool -importkeystore \
+        (StoreError::Unsupported(feature), _) => format!(
+            "{feature} is not supported; convert the store with `keytool -importkeystore \
              -srckeystore STORE -destkeystore store.p12 -deststoretype PKCS12`"
         ),
     };
@@ -244,8 +244,8 @@ fn parse(
         .map_err(|error| TlsError::content(path, describe(error)))
 }
 
-fn only_key(mut store: Store, format: Format, path: &Path) -> Result<KeyEntry, TlsError> {
-    let what = match (store.keys.len(), format) {
+fn single_key(mut store: Store, format: Format, path: &Path) -> Result<KeyEntry, TlsError> {
+    let reason = match (store.keys.len(), format) {
         (1, _) => return Ok(store.keys.remove(0)),
         (0, Format::Pem) if store.trusted.is_empty() => {
             "the file is not a JKS store, a PKCS12 store or PEM with a key and a certificate"
@@ -262,7 +262,7 @@ fn only_key(mut store: Store, format: Format, path: &Path) -> Result<KeyEntry, T
             )
         }
     };
-    Err(TlsError::content(path, what))
+    Err(TlsError::content(path, reason))
 }
 
 fn open(
@@ -280,8 +280,8 @@ fn open(
         StoreError::Malformed(reason) => {
             format!("the private key is encrypted, and its encoding is damaged: {reason}")
         }
-        StoreError::Unsupported(what) => format!(
-            "the private key is encrypted with {what}, which is not supported; convert it with \
+        StoreError::Unsupported(algorithm) => format!(
+            "the private key is encrypted with {algorithm}, which is not supported; convert it with \
              `openssl pkcs8 -topk8 -v2 aes-256-cbc -in KEY -out key.pem`"
         ),
     };
@@ -291,9 +291,9 @@ fn open(
 
 fn mismatch(certificate: &Path, key: &Path) -> TlsError {
     if certificate == key {
-        let what = "the private key does not belong to the first certificate; the broker's \
+        let reason = "the private key does not belong to the first certificate; the broker's \
                     certificate must precede its chain";
-        return TlsError::content(key, what);
+        return TlsError::content(key, reason);
     }
     TlsError::Mismatch {
         certificate: certificate.to_owned(),

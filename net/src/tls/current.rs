@@ -49,14 +49,14 @@ impl Credential {
     }
 
     fn key_for_peer(&self, hello: &ClientHello<'_>) -> Option<&Arc<CertifiedKey>> {
-        let own = self.for_peers.as_ref()?;
-        let called: PeerName = hello.server_name()?.parse().ok()?;
-        let has_id = bool::from(called.cluster.0[..].ct_eq(&own.cluster.0[..]));
+        let certificate = self.for_peers.as_ref()?;
+        let requested_name: PeerName = hello.server_name()?.parse().ok()?;
+        let has_id = bool::from(requested_name.cluster.0[..].ct_eq(&certificate.cluster.0[..]));
         // Only one position counts, so that a handshake tests at most one guess.
         let offered = hello.alpn().and_then(Iterator::last).unwrap_or_default();
-        let token = own.token.as_deref();
+        let token = certificate.token.as_deref();
         let has_token = token.is_none_or(|token| offered.ct_eq(token).into());
-        (has_id && has_token).then_some(&own.key)
+        (has_id && has_token).then_some(&certificate.key)
     }
 }
 

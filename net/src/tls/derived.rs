@@ -51,10 +51,10 @@ pub(super) struct DerivedCertificates {
 }
 
 impl DerivedCertificates {
-    pub(super) fn of(name: PeerName, password: Option<&Password>) -> Result<Self, TlsError> {
+    pub(super) fn derive(name: PeerName, password: Option<&Password>) -> Result<Self, TlsError> {
         let PeerName { broker, cluster } = name;
         let of_id = hmac::Key::new(hmac::HMAC_SHA256, &cluster.0);
-        let of_password = password.map(|password| stretch(password, cluster));
+        let of_password = password.map(|password| derive_password_key(password, cluster));
         let secret = of_password.as_ref().unwrap_or(&of_id);
         let token = password.map(|_| hmac::sign(secret, TOKEN_LABEL.as_bytes()));
         let mut params = parameters("Millrace derived CA", &[])?;
@@ -78,7 +78,7 @@ impl DerivedCertificates {
     }
 }
 
-fn stretch(password: &Password, cluster: ClusterId) -> hmac::Key {
+fn derive_password_key(password: &Password, cluster: ClusterId) -> hmac::Key {
     let salt = [SALT_LABEL.as_bytes(), &cluster.0].concat();
     let mut secret = Zeroizing::new([0; 32]);
     pbkdf2::derive(
@@ -123,7 +123,7 @@ mod tests {
 
     fn derived(password: Option<&Password>) -> DerivedCertificates {
         let (broker, cluster) = (BrokerId(1), ClusterId([0xc1; 16]));
-        DerivedCertificates::of(PeerName { broker, cluster }, password).unwrap()
+        DerivedCertificates::derive(PeerName { broker, cluster }, password).unwrap()
     }
 
     /// A change would split a cluster during a rolling upgrade.

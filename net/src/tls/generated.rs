@@ -30,13 +30,13 @@ pub(super) fn in_data_dir(data_dir: &Path) -> Result<(PathBuf, PathBuf), TlsErro
         (true, true) => {}
         (false, false) => generate(data_dir)?,
         (true, false) => {
-            return Err(TlsError::Half {
+            return Err(TlsError::IncompletePair {
                 present: certificate,
                 missing: key,
             });
         }
         (false, true) => {
-            return Err(TlsError::Half {
+            return Err(TlsError::IncompletePair {
                 present: key,
                 missing: certificate,
             });

@@ -16,7 +16,7 @@ use rustls_pki_types::UnixTime;
 
 use super::credentials::Credentials;
 use super::current::{Credential, CurrentCredential};
-use super::validity::check_time;
+use super::validity::check_validity;
 use super::{Fingerprint, KeySource, TlsError, generated};
 
 /// Labels that separate the keys derived from the private key.
@@ -30,7 +30,7 @@ pub struct ServerIdentity {
     crypto: Arc<QuicServerConfig>,
     reset_key: Arc<hmac::Key>,
     token_key: Arc<hkdf::Prk>,
-    shown: Arc<CurrentCredential>,
+    credential: Arc<CurrentCredential>,
 }
 
 impl ServerIdentity {
@@ -89,29 +89,30 @@ impl ServerIdentity {
         let token_key = credential.over_quic.derive(TOKEN_KEY_LABEL);
         let token_key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(token_key.as_ref());
         let unusable = credential.over_quic.unusable();
-        let shown = Arc::new(CurrentCredential::new(credential));
+        let current = Arc::new(CurrentCredential::new(credential));
         Ok(Self {
-            crypto: Arc::new(quic_config(&shown).map_err(unusable)?),
+            crypto: Arc::new(quic_config(&current).map_err(unusable)?),
             reset_key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, reset_key.as_ref())),
             token_key: Arc::new(token_key),
-            shown,
+            credential: current,
         })
     }
 
     /// Returns an identity that presents the certificates of `other` to clients, and treats peers
     /// as this one does.
     pub(super) fn presenting(&self, other: &Self) -> Self {
-        let (own, theirs) = (self.current(), other.current());
-        let shown = Arc::new(CurrentCredential::new(Credential {
-            over_quic: theirs.over_quic.clone(),
-            over_tcp: theirs.over_tcp.clone(),
-            for_peers: own.for_peers.clone(),
-            clients: Arc::clone(&own.clients),
+        let (current, other_credential) = (self.current(), other.current());
+        let credential = Arc::new(CurrentCredential::new(Credential {
+            over_quic: other_credential.over_quic.clone(),
+            over_tcp: other_credential.over_tcp.clone(),
+            for_peers: current.for_peers.clone(),
+            clients: Arc::clone(&current.clients),
         }));
-        let crypto = quic_config(&shown).expect("both identities were built with this provider");
+        let crypto =
+            quic_config(&credential).expect("both identities were built with this provider");
         Self {
             crypto: Arc::new(crypto),
-            shown,
+            credential,
             ..other.clone()
         }
     }
@@ -119,16 +120,20 @@ impl ServerIdentity {
     /// Switches all clones to the certificate of `other`, starting with the next handshake. The
     /// derived keys stay until restart, because current clients hold tokens made with them.
     pub fn exchange(&self, other: &Self) {
-        self.shown.exchange(other.shown.now());
+        self.credential.exchange(other.credential.now());
     }
 
     /// Checks that the certificate is currently valid, for clients that check dates.
     ///
     /// # Errors
     /// The certificate has expired or is not valid yet.
-    pub fn check_time(&self) -> Result<(), TlsError> {
-        let shown = &self.current().over_tcp;
-        check_time(&shown.path, shown.certificate(), UnixTime::now())
+    pub fn check_validity(&self) -> Result<(), TlsError> {
+        let credentials = &self.current().over_tcp;
+        check_validity(
+            &credentials.path,
+            credentials.certificate(),
+            UnixTime::now(),
+        )
     }
 
     /// Returns the expiry of the certificate, in Unix seconds.
@@ -151,7 +156,7 @@ impl ServerIdentity {
     }
 
     pub(super) fn current(&self) -> Arc<Credential> {
-        self.shown.now()
+        self.credential.now()
     }
 
     pub(crate) fn crypto(&self) -> Arc<QuicServerConfig> {
@@ -177,11 +182,11 @@ impl fmt::Debug for ServerIdentity {
     }
 }
 
-fn quic_config(shown: &Arc<CurrentCredential>) -> Result<QuicServerConfig, rustls::Error> {
+fn quic_config(credential: &Arc<CurrentCredential>) -> Result<QuicServerConfig, rustls::Error> {
     let mut config = rustls::ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::<CurrentCredential>::clone(shown))
-        .with_cert_resolver(Arc::<CurrentCredential>::clone(shown));
+        .with_client_cert_verifier(Arc::<CurrentCredential>::clone(credential))
+        .with_cert_resolver(Arc::<CurrentCredential>::clone(credential));
     config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;

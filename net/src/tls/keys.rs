@@ -85,11 +85,11 @@ pub(super) enum KeyType {
 
 impl KeyType {
     /// Classifies a DER-encoded `SubjectPublicKeyInfo`.
-    pub(super) fn of(public_key: &[u8]) -> Self {
-        Self::known(public_key).unwrap_or(Self::Unsupported("a key of an unknown type"))
+    pub(super) fn from_public_key(public_key: &[u8]) -> Self {
+        Self::parse(public_key).unwrap_or(Self::Unsupported("a key of an unknown type"))
     }
 
-    fn known(public_key: &[u8]) -> Option<Self> {
+    fn parse(public_key: &[u8]) -> Option<Self> {
         let info = SubjectPublicKeyInfoRef::from_der(public_key).ok()?;
         Some(match info.algorithm.oid {
             RSA => {
@@ -98,8 +98,8 @@ impl KeyType {
                 Self::Rsa { bits }
             }
             EC => {
-                let named = info.algorithm.parameters_oid().ok();
-                match CURVES.into_iter().find(|(id, _)| Some(*id) == named) {
+                let curve_oid = info.algorithm.parameters_oid().ok();
+                match CURVES.into_iter().find(|(id, _)| Some(*id) == curve_oid) {
                     Some((_, curve)) => Self::Ec { curve },
                     None => Self::Unsupported("an EC key on an unsupported curve"),
                 }

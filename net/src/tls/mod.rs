@@ -10,7 +10,7 @@
 //! QUIC uses only TLS 1.3, with ring. Session tickets and 0-RTT are disabled because a produce
 //! request must not be replayed.
 //!
-//! Invariant: a connection is treated as a broker's only if [`proven_peer`] confirms it. Clients
+//! Invariant: a connection is treated as a broker's only if [`authenticated_peer`] confirms it. Clients
 //! need no certificate, and a certificate from another CA is rejected in the handshake.
 
 mod clients;
@@ -42,10 +42,10 @@ pub use generated::SERVER_NAME;
 pub use identity::ServerIdentity;
 pub use options::{ClientAuth, KeySource, Password, TlsOptions, TlsVersion, TrustSource};
 pub use outgoing::ClientTls;
-pub use over_tcp::{Ends, TcpIdentity};
+pub use over_tcp::{CertificateExpiry, TcpIdentity};
 pub(crate) use over_tcp::{ServerNameCell, is_brokers};
-pub use peers::{PeerFault, PeerFiles, PeerIdentity, proven_peer};
-pub use validity::certificate_ends;
+pub use peers::{PeerFault, PeerFiles, PeerIdentity, authenticated_peer};
+pub use validity::certificate_expiries;
 
 /// SHA-256 over a certificate's DER bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,7 +90,7 @@ pub enum TlsError {
          certificate (clients that pinned the old one will refuse it)",
         missing = missing.display(), present = present.display()
     )]
-    Half {
+    IncompletePair {
         /// The file that exists.
         present: PathBuf,
         /// The missing file.
@@ -120,7 +120,7 @@ pub enum TlsError {
         "{path} is the certificate of {found}, not of {expected}; create the right one with `millctl certs`. To present another certificate to Kafka clients, set ssl.keystore.location",
         path = path.display()
     )]
-    Another {
+    WrongBroker {
         /// The certificate's file.
         path: PathBuf,
         /// This broker's name.
@@ -147,10 +147,10 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    fn content(path: &Path, what: impl fmt::Display) -> Self {
+    fn content(path: &Path, reason: impl fmt::Display) -> Self {
         Self::Content {
             path: path.to_owned(),
-            what: what.to_string(),
+            what: reason.to_string(),
         }
     }
 }

@@ -146,7 +146,7 @@ impl FromStr for ClientAuth {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        named([Self::None, Self::Requested, Self::Required], text)
+        from_name([Self::None, Self::Requested, Self::Required], text)
             .ok_or_else(|| format!("`{text}` is not none, requested or required"))
     }
 }
@@ -173,13 +173,13 @@ impl FromStr for TlsVersion {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        named([Self::V1_2, Self::V1_3], text)
+        from_name([Self::V1_2, Self::V1_3], text)
             .ok_or_else(|| format!("`{text}` is not TLSv1.2 or TLSv1.3"))
     }
 }
 
 /// Returns the value that is displayed as `text`, ignoring case and surrounding blanks.
-fn named<T: fmt::Display>(values: impl IntoIterator<Item = T>, text: &str) -> Option<T> {
+fn from_name<T: fmt::Display>(values: impl IntoIterator<Item = T>, text: &str) -> Option<T> {
     let mut values = values.into_iter();
     values.find(|value| value.to_string().eq_ignore_ascii_case(text.trim()))
 }

@@ -40,8 +40,8 @@ impl ClientTls {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         if roots.is_empty() {
-            let what = "no CA certificate was found; check ssl.truststore.location";
-            return Err(TlsError::content(path, what));
+            let reason = "no CA certificate was found; check ssl.truststore.location";
+            return Err(TlsError::content(path, reason));
         }
         let verifier = ServerVerifier {
             roots,

@@ -22,13 +22,13 @@ use super::{ClientAuth, Fingerprint, ServerIdentity, TlsError, TlsOptions};
 #[derive(Clone, Debug)]
 pub struct TcpIdentity {
     config: Arc<ServerConfig>,
-    shown: ServerIdentity,
+    identity: ServerIdentity,
     ca_expiry: Option<i64>,
 }
 
 /// The expiry of a listener's certificates, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct CertificateExpiry {
     /// The expiry of the presented certificate.
     pub certificate: i64,
     /// The latest expiry in the trust store, if clients are asked for a certificate.
@@ -48,19 +48,19 @@ impl TlsOptions {
 }
 
 impl TcpIdentity {
-    /// Loads the configuration of a listener. It presents the certificate of `own` unless the
+    /// Loads the configuration of a listener. It presents the certificate of `broker_identity` unless the
     /// options name a key. This reads files and stretches passwords, so it must not run on a shard.
     ///
     /// # Errors
     /// A file cannot be read, decrypted or used, or an option cannot be obeyed.
-    pub fn load(options: &TlsOptions, own: &ServerIdentity) -> Result<Self, TlsError> {
-        let shown = match &options.key {
+    pub fn load(options: &TlsOptions, broker_identity: &ServerIdentity) -> Result<Self, TlsError> {
+        let identity = match &options.key {
             Some(key) => ServerIdentity::from_source(key)?,
-            None => own.clone(),
+            None => broker_identity.clone(),
         };
         let clients = client_verifier(options)?;
         let ca_expiry = clients.as_ref().map(|clients| clients.end);
-        let current = shown.current();
+        let current = identity.current();
         let suites = Suites::select(options, Some(&current.over_tcp))?;
         if !suites.omitted.is_empty() {
             let omitted = suites.omitted.join(", ");
@@ -79,8 +79,8 @@ impl TcpIdentity {
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(Arc::new(Resolver {
-            shown: shown.clone(),
-            called: ServerNameCell::default(),
+            identity: identity.clone(),
+            server_name: ServerNameCell::default(),
         }));
         // Most clients prefer AES-256 only because of library defaults, and it costs 50% more.
         config.ignore_client_order = true;
@@ -92,23 +92,23 @@ impl TcpIdentity {
         config.enable_secret_extraction = true;
         Ok(Self {
             config: Arc::new(config),
-            shown,
+            identity,
             ca_expiry,
         })
     }
 
     /// Returns whether Kafka's clients accept the certificate for this host name or IP address.
     #[must_use]
-    pub fn covers(&self, host: &str) -> bool {
+    pub fn matches_host(&self, host: &str) -> bool {
         let host = host.trim_matches(['[', ']']);
-        covers(self.shown.current().over_tcp.certificate(), host).unwrap_or(false)
+        matches_host(self.identity.current().over_tcp.certificate(), host).unwrap_or(false)
     }
 
     /// Returns the expiry of the certificates.
     #[must_use]
-    pub fn ends(&self) -> Ends {
-        Ends {
-            certificate: self.shown.end(),
+    pub fn ends(&self) -> CertificateExpiry {
+        CertificateExpiry {
+            certificate: self.identity.end(),
             authority: self.ca_expiry,
         }
     }
@@ -117,25 +117,25 @@ impl TcpIdentity {
     ///
     /// # Errors
     /// The certificate has expired or is not valid yet.
-    pub fn check_time(&self) -> Result<(), TlsError> {
-        self.shown.check_time()
+    pub fn check_validity(&self) -> Result<(), TlsError> {
+        self.identity.check_validity()
     }
 
     /// Returns the fingerprint of the presented certificate.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
-        self.shown.current().over_tcp.fingerprint
+        self.identity.current().over_tcp.fingerprint
     }
 
     /// Returns the configuration for one connection, and the cell that will receive its SNI.
     pub(crate) fn for_connection(&self) -> (Arc<ServerConfig>, ServerNameCell) {
-        let called = ServerNameCell::default();
+        let server_name = ServerNameCell::default();
         let mut config = ServerConfig::clone(&self.config);
         config.cert_resolver = Arc::new(Resolver {
-            shown: self.shown.clone(),
-            called: called.clone(),
+            identity: self.identity.clone(),
+            server_name: server_name.clone(),
         });
-        (Arc::new(config), called)
+        (Arc::new(config), server_name)
     }
 }
 
@@ -152,17 +152,17 @@ impl ServerNameCell {
 /// Supplies the current certificate and records the client's SNI.
 #[derive(Debug)]
 struct Resolver {
-    shown: ServerIdentity,
-    called: ServerNameCell,
+    identity: ServerIdentity,
+    server_name: ServerNameCell,
 }
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if let Some(name) = hello.server_name() {
             // A retried hello repeats the same name.
-            let _ = self.called.0.set(name.to_ascii_lowercase());
+            let _ = self.server_name.0.set(name.to_ascii_lowercase());
         }
-        Some(Arc::clone(&self.shown.current().over_tcp.key))
+        Some(Arc::clone(&self.identity.current().over_tcp.key))
     }
 }
 
@@ -188,7 +188,7 @@ fn client_verifier(options: &TlsOptions) -> Result<Option<ClientVerifier>, TlsEr
 
 /// Matches a host as Java and OpenSSL do: a host name against the common name if the certificate
 /// has no alternative DNS names. `None` means that the certificate or the host is malformed.
-fn covers(certificate: &[u8], host: &str) -> Option<bool> {
+fn matches_host(certificate: &[u8], host: &str) -> Option<bool> {
     let name = ServerName::try_from(host).ok()?;
     let reencoded = reencode(certificate).ok()?;
     let parsed = webpki::EndEntityCert::try_from(&reencoded).ok()?;

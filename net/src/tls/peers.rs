@@ -73,10 +73,10 @@ impl PeerIdentity {
         let (servers, clients) = verifiers(read_chain(ca)?, ca)?;
         check_name(&credentials, name)?;
         if let Some(reason) = credentials.quic_blocker() {
-            let what = format!(
+            let message = format!(
                 "it {reason}, which brokers do not accept from each other; create a certificate with `millctl certs`"
             );
-            return Err(TlsError::content(&credentials.path, what));
+            return Err(TlsError::content(&credentials.path, message));
         }
         check_trusted(&credentials, name, &servers, &*clients).map_err(|source| {
             TlsError::Rejected {
@@ -109,7 +109,7 @@ impl PeerIdentity {
     }
 
     fn derive(name: PeerName, password: Option<&Password>) -> Result<Self, TlsError> {
-        let derived = DerivedCertificates::of(name, password)?;
+        let derived = DerivedCertificates::derive(name, password)?;
         let (servers, clients) = verifiers(vec![derived.authority], &derived.for_peers.path)?;
         let client = client_config(&derived.for_peers, servers, derived.token.clone());
         let client = client.map_err(derived.for_peers.unusable())?;
@@ -192,15 +192,15 @@ impl fmt::Debug for PeerIdentity {
 /// Returns the authenticated broker at the other end of an incoming or outgoing connection, or
 /// `None` for a client. The caller must compare the cluster, because one CA may sign for several.
 #[must_use]
-pub fn proven_peer(connection: &Connection) -> Option<PeerName> {
+pub fn authenticated_peer(connection: &Connection) -> Option<PeerName> {
     #[cfg(feature = "simulated")]
     let connection = match connection {
         Connection::Quic(quic) => quic,
         Connection::Simulated(simulated) => return simulated.peer_name()?.parse().ok(),
     };
-    let shown = connection.peer_identity()?;
-    let chain = shown.downcast_ref::<Vec<CertificateDer<'static>>>()?;
-    only_peer_name(chain.first()?)
+    let identity = connection.peer_identity()?;
+    let chain = identity.downcast_ref::<Vec<CertificateDer<'static>>>()?;
+    single_peer_name(chain.first()?)
 }
 
 /// A TLS failure between brokers. It needs an operator to fix it, so quick retries are pointless.
@@ -210,10 +210,10 @@ pub enum PeerFault {
     #[error(
         "its certificate is not signed by this broker's CA (tls.ca.file); is it a broker of this cluster? Without certificates, the cluster ID and the password of the controller listener must match"
     )]
-    UnknownAuthority,
+    UnknownCa,
     /// The peer is not the expected broker.
     #[error("another broker, or one of another cluster, answers at that address")]
-    AnotherBroker,
+    WrongBroker,
     /// The peer's certificate has expired or is not valid yet.
     #[error(
         "its certificate has expired or is not valid yet; `millctl certs --renew` makes a new one"
@@ -232,19 +232,19 @@ pub enum PeerFault {
 impl PeerFault {
     /// Returns the TLS failure that ended a peer connection, if there was one.
     #[must_use]
-    pub fn of(error: &ConnectionError) -> Option<Self> {
+    pub fn from_error(error: &ConnectionError) -> Option<Self> {
         match error {
-            ConnectionError::TransportError(error) => alert(error.code).map(Self::ours),
+            ConnectionError::TransportError(error) => alert(error.code).map(Self::from_sent_alert),
             ConnectionError::ConnectionClosed(close) => alert(close.error_code).map(Self::Rejected),
             _ => None,
         }
     }
 
     /// Classifies an alert that this side sent.
-    fn ours(alert: u8) -> Self {
+    fn from_sent_alert(alert: u8) -> Self {
         match AlertDescription::from(alert) {
-            AlertDescription::UnknownCA => Self::UnknownAuthority,
-            AlertDescription::BadCertificate => Self::AnotherBroker,
+            AlertDescription::UnknownCA => Self::UnknownCa,
+            AlertDescription::BadCertificate => Self::WrongBroker,
             AlertDescription::CertificateExpired => Self::Expired,
             _ => Self::Handshake(alert),
         }
@@ -293,7 +293,7 @@ pub(super) fn peer_names(certificate: &CertificateDer<'_>) -> Vec<PeerName> {
 }
 
 /// Returns the certificate's broker name, or `None` unless it has exactly one.
-fn only_peer_name(certificate: &CertificateDer<'_>) -> Option<PeerName> {
+fn single_peer_name(certificate: &CertificateDer<'_>) -> Option<PeerName> {
     match peer_names(certificate)[..] {
         [name] => Some(name),
         _ => None,
@@ -301,12 +301,12 @@ fn only_peer_name(certificate: &CertificateDer<'_>) -> Option<PeerName> {
 }
 
 fn check_name(credentials: &Credentials, expected: PeerName) -> Result<(), TlsError> {
-    if only_peer_name(credentials.certificate()) == Some(expected) {
+    if single_peer_name(credentials.certificate()) == Some(expected) {
         return Ok(());
     }
     let names = peer_names(credentials.certificate());
     let names: Vec<String> = names.iter().map(PeerName::to_string).collect();
-    Err(TlsError::Another {
+    Err(TlsError::WrongBroker {
         path: credentials.path.clone(),
         expected,
         found: match names.is_empty() {
@@ -323,11 +323,11 @@ fn check_trusted(
     servers: &WebPkiServerVerifier,
     clients: &dyn ClientCertVerifier,
 ) -> Result<(), rustls::Error> {
-    let (own, others) = (credentials.certificate(), &credentials.key.cert[1..]);
+    let (leaf, others) = (credentials.certificate(), &credentials.key.cert[1..]);
     let now = UnixTime::now();
     let name = server_name(name);
-    servers.verify_server_cert(own, others, &name, &[], now)?;
-    clients.verify_client_cert(own, others, now).map(drop)
+    servers.verify_server_cert(leaf, others, &name, &[], now)?;
+    clients.verify_client_cert(leaf, others, now).map(drop)
 }
 
 fn server_name(name: PeerName) -> ServerName<'static> {
@@ -340,12 +340,12 @@ fn client_config(
     servers: Arc<WebPkiServerVerifier>,
     token: Option<Vec<u8>>,
 ) -> Result<QuicClientConfig, rustls::Error> {
-    let own = SingleCertAndKey::from(Arc::clone(&credentials.key));
+    let resolver = SingleCertAndKey::from(Arc::clone(&credentials.key));
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(servers)
-        .with_client_cert_resolver(Arc::new(own));
+        .with_client_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
     config.alpn_protocols.extend(token);
     config.resumption = Resumption::disabled();

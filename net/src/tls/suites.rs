@@ -76,7 +76,10 @@ impl Suites {
         }
         for name in &options.cipher_suites {
             let name = name.trim().to_ascii_uppercase();
-            match SUPPORTED.iter().find(|(known, _)| *known == name) {
+            match SUPPORTED
+                .iter()
+                .find(|(supported_name, _)| *supported_name == name)
+            {
                 Some((_, suite)) => enabled.push(**suite),
                 None if UNSUPPORTED.iter().any(|part| name.contains(part)) => omitted.push(name),
                 None => return Err(rejection(&format!("`{name}` is not a cipher suite"))),
@@ -84,7 +87,7 @@ impl Suites {
         }
         let allows = |suite: &SupportedCipherSuite| {
             let mut versions = options.versions.iter();
-            options.versions.is_empty() || versions.any(|it| of_rustls(*it) == suite.version())
+            options.versions.is_empty() || versions.any(|it| rustls_version(*it) == suite.version())
         };
         enabled.retain(allows);
         let algorithm = credentials.map(|credentials| credentials.key.key.algorithm());
@@ -107,7 +110,7 @@ impl Suites {
     }
 }
 
-fn of_rustls(version: TlsVersion) -> &'static SupportedProtocolVersion {
+fn rustls_version(version: TlsVersion) -> &'static SupportedProtocolVersion {
     match version {
         TlsVersion::V1_2 => &TLS12,
         TlsVersion::V1_3 => &TLS13,

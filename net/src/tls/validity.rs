@@ -12,31 +12,31 @@ use super::credentials::read_chain;
 ///
 /// # Errors
 /// The file cannot be read or does not contain valid certificates.
-pub fn certificate_ends(path: &Path) -> Result<Vec<i64>, TlsError> {
+pub fn certificate_expiries(path: &Path) -> Result<Vec<i64>, TlsError> {
     let chain = read_chain(path)?;
-    let ends = chain.iter().map(|certificate| {
+    let expiries = chain.iter().map(|certificate| {
         let period = validity(certificate).map_err(malformed(path))?;
         Ok(period.not_after)
     });
-    ends.collect()
+    expiries.collect()
 }
 
 /// Checks that a certificate is currently valid, because clients check its dates.
-pub(super) fn check_time(
+pub(super) fn check_validity(
     path: &Path,
     certificate: &CertificateDer<'_>,
     now: UnixTime,
 ) -> Result<(), TlsError> {
     let period = validity(certificate).map_err(malformed(path))?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let what = match now {
+    let reason = match now {
         _ if now > period.not_after => "the certificate has expired",
         _ if now < period.not_before => "the certificate is not valid yet; check the system clock",
         _ => return Ok(()),
     };
     Err(TlsError::Content {
         path: path.to_owned(),
-        what: what.to_owned(),
+        what: reason.to_owned(),
     })
 }
 
@@ -67,8 +67,8 @@ mod tests {
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), pem).unwrap();
-        let ends = certificate_ends(file.path()).unwrap();
-        assert_eq!(ends, [1_927_843_200, 3_379_536_000]);
+        let expiries = certificate_expiries(file.path()).unwrap();
+        assert_eq!(expiries, [1_927_843_200, 3_379_536_000]);
     }
 
     #[test]
@@ -80,7 +80,7 @@ mod tests {
         let certificate = params.self_signed(&pair).unwrap();
         let at = |seconds| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-            let checked = check_time(Path::new("cert.pem"), certificate.der(), now);
+            let checked = check_validity(Path::new("cert.pem"), certificate.der(), now);
             checked.map_err(|error| error.to_string())
         };
         let (begin, end) = (1_927_843_200, 1_927_929_600);

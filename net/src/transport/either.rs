@@ -74,12 +74,12 @@ pub async fn call(
         .map_err(|_| ConnectionError::Reset)
 }
 
-fn lost(lost: network::Lost) -> ConnectionError {
+fn connection_error(lost: network::CloseReason) -> ConnectionError {
     match lost {
-        network::Lost::Here => ConnectionError::LocallyClosed,
-        network::Lost::Silent => ConnectionError::TimedOut,
-        network::Lost::Reset => ConnectionError::Reset,
-        network::Lost::Closed { code, reason } => {
+        network::CloseReason::LocallyClosed => ConnectionError::LocallyClosed,
+        network::CloseReason::TimedOut => ConnectionError::TimedOut,
+        network::CloseReason::Reset => ConnectionError::Reset,
+        network::CloseReason::Closed { code, reason } => {
             let error_code = code_of(code);
             ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason })
         }
@@ -101,7 +101,7 @@ impl Connection {
                 let (send, recv) = quic.open_bi().await?;
                 Ok((SendStream::Quic(send), RecvStream::Quic(recv)))
             }
-            Self::Simulated(simulated) => simulated.open().map(streams).map_err(lost),
+            Self::Simulated(simulated) => simulated.open().map(streams).map_err(connection_error),
         }
     }
 
@@ -115,7 +115,11 @@ impl Connection {
                 let (send, recv) = quic.accept_bi().await?;
                 Ok((SendStream::Quic(send), RecvStream::Quic(recv)))
             }
-            Self::Simulated(simulated) => simulated.accept().await.map(streams).map_err(lost),
+            Self::Simulated(simulated) => simulated
+                .accept()
+                .await
+                .map(streams)
+                .map_err(connection_error),
         }
     }
 
@@ -131,7 +135,7 @@ impl Connection {
     pub async fn closed(&self) -> ConnectionError {
         match self {
             Self::Quic(quic) => quic.closed().await,
-            Self::Simulated(simulated) => lost(simulated.closed().await),
+            Self::Simulated(simulated) => connection_error(simulated.closed().await),
         }
     }
 
@@ -140,7 +144,7 @@ impl Connection {
     pub fn close_reason(&self) -> Option<ConnectionError> {
         match self {
             Self::Quic(quic) => quic.close_reason(),
-            Self::Simulated(simulated) => simulated.lost().map(lost),
+            Self::Simulated(simulated) => simulated.lost().map(connection_error),
         }
     }
 
@@ -220,7 +224,7 @@ fn streams((send, recv): (network::Outgoing, network::Incoming)) -> Streams {
 fn write_error(end: network::WriteEnd) -> WriteError {
     match end {
         network::WriteEnd::Stopped(code) => WriteError::Stopped(code_of(code)),
-        network::WriteEnd::Lost(reason) => WriteError::ConnectionLost(lost(reason)),
+        network::WriteEnd::Lost(reason) => WriteError::ConnectionLost(connection_error(reason)),
         network::WriteEnd::Closed => WriteError::ClosedStream,
     }
 }
@@ -297,7 +301,8 @@ impl SendStream {
                 let stopped = simulated.stopped();
                 Box::pin(async move {
                     let code = stopped.await;
-                    let code = code.map_err(|reason| StoppedError::ConnectionLost(lost(reason)))?;
+                    let code = code
+                        .map_err(|reason| StoppedError::ConnectionLost(connection_error(reason)))?;
                     Ok(code.map(code_of))
                 })
             }
@@ -320,7 +325,9 @@ impl RecvStream {
             Self::Simulated(simulated) => match simulated.read(len).await {
                 Ok(bytes) => Ok(bytes.map(|bytes| Chunk { offset: 0, bytes })),
                 Err(network::ReadEnd::Reset(code)) => Err(ReadError::Reset(code_of(code))),
-                Err(network::ReadEnd::Lost(reason)) => Err(ReadError::ConnectionLost(lost(reason))),
+                Err(network::ReadEnd::Lost(reason)) => {
+                    Err(ReadError::ConnectionLost(connection_error(reason)))
+                }
             },
         }
     }

@@ -109,20 +109,20 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(shards: u8) -> Self {
-        Self::with(BrokerOptions {
+        Self::with_options(BrokerOptions {
             shards,
             ..BrokerOptions::default()
         })
     }
 
-    pub fn with(options: BrokerOptions) -> Self {
+    pub fn with_options(options: BrokerOptions) -> Self {
         let data_dir = tempfile::tempdir().unwrap();
-        let mut broker = Self::at((Ipv4Addr::LOCALHOST, 0).into(), data_dir.path(), options);
+        let mut broker = Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), data_dir.path(), options);
         broker.own_data_dir = Some(data_dir);
         broker
     }
 
-    pub fn at(addr: SocketAddr, data_dir: &Path, options: BrokerOptions) -> Self {
+    pub fn start_at(addr: SocketAddr, data_dir: &Path, options: BrokerOptions) -> Self {
         let identity = ServerIdentity::in_data_dir(data_dir).unwrap();
         let group = bind_group(addr, shards(options.shards), &options.socket).unwrap();
         let SocketGroup { addr, sockets, .. } = group;
@@ -164,12 +164,12 @@ impl Broker {
     }
 
     pub fn counts(&self, shard: usize) -> Counts {
-        let (response, responded) = flume::bounded(1);
+        let (response, receiver) = flume::bounded(1);
         self.count_requests[shard].send(response).unwrap();
-        responded.recv().unwrap()
+        receiver.recv().unwrap()
     }
 
-    fn end(&mut self) {
+    fn shut_down(&mut self) {
         self.count_requests.clear();
         for thread in self.threads.drain(..) {
             thread.join().unwrap();
@@ -179,7 +179,7 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 

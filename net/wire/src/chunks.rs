@@ -35,16 +35,16 @@ impl ChunkQueue {
     /// Copies the first bytes without removing them. Returns false and copies nothing if there are
     /// too few.
     #[must_use]
-    pub fn peek(&self, into: &mut [u8]) -> bool {
-        if self.len < into.len() {
+    pub fn peek(&self, buffer: &mut [u8]) -> bool {
+        if self.len < buffer.len() {
             return false;
         }
         let mut filled = 0;
         for chunk in &self.chunks {
-            let take = chunk.len().min(into.len() - filled);
-            into[filled..filled + take].copy_from_slice(&chunk[..take]);
+            let take = chunk.len().min(buffer.len() - filled);
+            buffer[filled..filled + take].copy_from_slice(&chunk[..take]);
             filled += take;
-            if filled == into.len() {
+            if filled == buffer.len() {
                 break;
             }
         }
@@ -53,12 +53,12 @@ impl ChunkQueue {
 
     /// Copies and removes the first bytes. Returns false and removes nothing if there are too few.
     #[must_use]
-    pub fn copy_out(&mut self, into: &mut [u8]) -> bool {
-        let whole = self.peek(into);
-        if whole {
-            self.skip(into.len());
+    pub fn copy_out(&mut self, buffer: &mut [u8]) -> bool {
+        let is_complete = self.peek(buffer);
+        if is_complete {
+            self.skip(buffer.len());
         }
-        whole
+        is_complete
     }
 
     /// Removes the first `len` bytes and returns them as slices of the chunks, or `None` if there
@@ -68,16 +68,16 @@ impl ChunkQueue {
         if self.len < len {
             return None;
         }
-        let mut taken = Vec::new();
-        self.drain(len, |chunk| taken.push(chunk));
-        Some(taken)
+        let mut chunks = Vec::new();
+        self.drain(len, |chunk| chunks.push(chunk));
+        Some(chunks)
     }
 
     fn skip(&mut self, len: usize) {
         self.drain(len, drop);
     }
 
-    fn drain(&mut self, mut len: usize, mut each: impl FnMut(Bytes)) {
+    fn drain(&mut self, mut len: usize, mut visit: impl FnMut(Bytes)) {
         self.len -= len;
         while len > 0 {
             let front = self
@@ -85,11 +85,11 @@ impl ChunkQueue {
                 .front_mut()
                 .expect("the length is the sum of the chunks");
             if front.len() > len {
-                each(front.split_to(len));
+                visit(front.split_to(len));
                 return;
             }
             len -= front.len();
-            each(
+            visit(
                 self.chunks
                     .pop_front()
                     .expect("the chunk was just inspected"),

@@ -77,8 +77,8 @@ impl FrameReader {
     /// Returns the number of bytes still needed to complete the current frame.
     #[must_use]
     pub fn missing_bytes(&self) -> usize {
-        let wanted = self.header.map_or(FRAME_HEADER_LEN, |header| header.len());
-        wanted.saturating_sub(self.chunks.len())
+        let needed_len = self.header.map_or(FRAME_HEADER_LEN, |header| header.len());
+        needed_len.saturating_sub(self.chunks.len())
     }
 
     /// Takes the frame whose header [`FrameReader::next_header`] returned, as slices that cover

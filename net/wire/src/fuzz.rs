@@ -50,9 +50,9 @@ fn message<M: Message + PartialEq + std::fmt::Debug>(data: &[u8]) {
 /// # Panics
 /// If the result depends on the chunk size.
 pub fn opening(data: &[u8]) {
-    let whole = read_opening(data, data.len().max(1));
+    let unchunked = read_opening(data, data.len().max(1));
     let piece = data.first().map_or(1, |&byte| usize::from(byte % 32) + 1);
-    assert_eq!(read_opening(data, piece), whole);
+    assert_eq!(read_opening(data, piece), unchunked);
     if let Some(preface) = data.first_chunk::<PREFACE_LEN>()
         && let Ok(preface) = Preface::from_bytes(preface)
     {
@@ -86,7 +86,7 @@ pub fn frames(data: &[u8]) {
         return;
     };
     let mut reader = FrameReader::new(u32::from(first >> 6), MAX_FRAME_LEN, ChunkQueue::default());
-    let mut taken = 0;
+    let mut consumed = 0;
     for chunk in data.chunks(usize::from(first % 64) + 1) {
         reader.push(Bytes::copy_from_slice(chunk));
         while let Ok(Some(header)) = reader.next_header() {
@@ -97,11 +97,11 @@ pub fn frames(data: &[u8]) {
             };
             let frame = frame.concat();
             assert_eq!(frame.len(), header.len());
-            assert_eq!(frame, data[taken..taken + frame.len()]);
-            taken += frame.len();
+            assert_eq!(frame, data[consumed..consumed + frame.len()]);
+            consumed += frame.len();
         }
     }
-    assert_eq!(taken + reader.pending_bytes(), data.len());
+    assert_eq!(consumed + reader.pending_bytes(), data.len());
 }
 
 /// Reads arbitrary bytes as acknowledgements, in chunks of any size.
@@ -142,7 +142,7 @@ fn record_stream<R>(data: &[u8], piece: usize, run_len: impl Fn(&R) -> usize)
 where
     R: Record + PartialEq + std::fmt::Debug,
 {
-    let (mut reader, mut taken, mut run) = (RecordReader::default(), 0, None);
+    let (mut reader, mut consumed, mut run) = (RecordReader::default(), 0, None);
     for chunk in data.chunks(piece) {
         reader.push(Bytes::copy_from_slice(chunk));
         loop {
@@ -150,14 +150,14 @@ where
                 let Some(frames) = reader.take_run(len) else {
                     break;
                 };
-                assert_eq!(frames.concat(), data[taken..taken + len]);
-                taken += len;
+                assert_eq!(frames.concat(), data[consumed..consumed + len]);
+                consumed += len;
             }
             run = None;
             match reader.next_record::<R>() {
                 Ok(None) => break,
                 Ok(Some(record)) => {
-                    taken += R::LEN;
+                    consumed += R::LEN;
                     run = Some(run_len(&record));
                     let mut round_tripped = bytes::BytesMut::new();
                     record.put(&mut round_tripped);
@@ -170,7 +170,7 @@ where
             }
         }
     }
-    assert_eq!(taken + reader.pending_bytes(), data.len());
+    assert_eq!(consumed + reader.pending_bytes(), data.len());
 }
 
 /// Reads arbitrary bytes as quorum messages, in chunks of any size, and parses them as a broker's

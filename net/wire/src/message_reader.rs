@@ -59,8 +59,8 @@ impl MessageReader {
             return Ok(None);
         }
         let mut bytes = vec![0; len];
-        let whole = self.chunks.copy_out(&mut bytes);
-        assert!(whole, "the length was just compared");
+        let is_complete = self.chunks.copy_out(&mut bytes);
+        assert!(is_complete, "the length was just compared");
         M::from_archive(&bytes).map(Some)
     }
 
@@ -74,14 +74,14 @@ impl MessageReader {
     #[must_use]
     pub fn cut_short(&self) -> DecodeError {
         let message_len = self.preface.map(|preface| preface.message_len as usize);
-        let taken = if self.preface.is_some() {
+        let consumed = if self.preface.is_some() {
             PREFACE_LEN
         } else {
             0
         };
         DecodeError::Length {
             expected: PREFACE_LEN + message_len.unwrap_or(0),
-            found: taken + self.chunks.len(),
+            found: consumed + self.chunks.len(),
         }
     }
 }

@@ -121,7 +121,7 @@ impl QuorumReader {
         };
         self.next_len = None;
         Ok(Some(match <[Bytes; 1]>::try_from(chunks) {
-            Ok([whole]) => whole,
+            Ok([chunk]) => chunk,
             Err(pieces) => pieces.concat().into(),
         }))
     }

@@ -101,8 +101,8 @@ impl RecordReader {
             return Ok(None);
         }
         let bytes = &mut [0; MAX_RECORD_LEN][..R::LEN];
-        let whole = self.chunks.copy_out(bytes);
-        assert!(whole, "the length was just compared");
+        let is_complete = self.chunks.copy_out(bytes);
+        assert!(is_complete, "the length was just compared");
         R::from_bytes(bytes).map(Some)
     }
 

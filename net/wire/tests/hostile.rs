@@ -116,8 +116,13 @@ fn a_short_run_of_each_fuzz_body() {
 #[test]
 fn a_frame_is_read_from_pieces_of_any_size() {
     let log = samples::log();
-    let one = frame(log);
-    let stream = [one.clone(), one.clone(), one.clone()].concat();
+    let frame_bytes = frame(log);
+    let stream = [
+        frame_bytes.clone(),
+        frame_bytes.clone(),
+        frame_bytes.clone(),
+    ]
+    .concat();
     for piece in 1..=stream.len() {
         let mut reader = FrameReader::new(log.checksum_seed(), 1 << 20, ChunkQueue::default());
         let mut frames = 0;
@@ -127,7 +132,7 @@ fn a_frame_is_read_from_pieces_of_any_size() {
                 let Some(chunks) = reader.take_frame() else {
                     break;
                 };
-                assert_eq!(chunks.concat(), one);
+                assert_eq!(chunks.concat(), frame_bytes);
                 frames += 1;
             }
         }
@@ -176,8 +181,8 @@ fn another_version_is_distinguished_from_garbage() {
 
 #[test]
 fn a_message_over_the_limit_is_rejected_by_both_sides() {
-    let long = Response::Text("x".repeat(MAX_MESSAGE_LEN + 1));
-    assert!(long.to_archive().is_err());
+    let oversized = Response::Text("x".repeat(MAX_MESSAGE_LEN + 1));
+    assert!(oversized.to_archive().is_err());
     let message_len = u32::try_from(MAX_MESSAGE_LEN).unwrap() + 1;
     let preface = Preface {
         kind: StreamKind::Control,
@@ -235,7 +240,7 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
     records[1].put(&mut stream);
     for piece in 1..=stream.len() {
         let mut reader = RecordReader::default();
-        let (mut found, mut run) = (Vec::new(), None);
+        let (mut decoded, mut run) = (Vec::new(), None);
         for chunk in stream.chunks(piece) {
             reader.push(Bytes::copy_from_slice(chunk));
             loop {
@@ -250,11 +255,11 @@ fn a_replica_stream_is_read_from_pieces_of_any_size() {
                     break;
                 };
                 run = Some(record.body.run_len());
-                found.push(record);
+                decoded.push(record);
             }
         }
         assert_eq!(
-            (&found[..], reader.pending_bytes()),
+            (&decoded[..], reader.pending_bytes()),
             (&records[..], 0),
             "pieces of {piece}"
         );
@@ -290,14 +295,14 @@ fn a_quorum_stream_is_read_from_pieces_of_any_size() {
         put_quorum_message(&mut stream, message);
     }
     for piece in 1..=stream.len() {
-        let (mut reader, mut found) = (QuorumReader::default(), Vec::new());
+        let (mut reader, mut decoded) = (QuorumReader::default(), Vec::new());
         for chunk in stream.chunks(piece) {
             reader.push(Bytes::copy_from_slice(chunk));
             while let Some(message) = reader.next_message().unwrap() {
-                found.push(message);
+                decoded.push(message);
             }
         }
-        assert_eq!(found, messages, "pieces of {piece}");
+        assert_eq!(decoded, messages, "pieces of {piece}");
         assert_eq!(reader.pending_bytes(), 0);
     }
     let mut cut = QuorumReader::default();

@@ -36,8 +36,8 @@ impl Cluster {
                     partition: None,
                 },
                 Ok(next) => {
-                    let changed = self.complete_change(alter.log, next, ElectionPolicy::Stay);
-                    changes.extend(changed.or_else(|| self.renew(alter.log)));
+                    let changed = self.complete_change(alter.log, next, ElectionPolicy::KeepLeader);
+                    changes.extend(changed.or_else(|| self.bump_partition_epoch(alter.log)));
                     self.outcome_for(broker, alter.log)
                 }
             };
@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Bumps the epoch of an otherwise unchanged partition, which fences earlier proposals.
-    pub(super) fn renew(&mut self, log: LogId) -> Option<Changed> {
+    pub(super) fn bump_partition_epoch(&mut self, log: LogId) -> Option<Changed> {
         if self.feature_level < WITHDRAWN_PROPOSALS {
             return None;
         }
@@ -75,7 +75,7 @@ impl Cluster {
                     changes.extend(self.complete_change(
                         resignation.log,
                         next,
-                        ElectionPolicy::Stay,
+                        ElectionPolicy::KeepLeader,
                     ));
                     ErrorCode::None
                 }
@@ -95,8 +95,8 @@ impl Cluster {
     ) -> Result<Partition, ErrorCode> {
         let partition = self.partition(resignation.log);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let leads = partition.leader == Some(broker);
-        if !leads || partition.leader_epoch != resignation.leader_epoch {
+        let is_leader = partition.leader == Some(broker);
+        if !is_leader || partition.leader_epoch != resignation.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         let others = without(&partition.in_sync, &[broker]);
@@ -133,10 +133,10 @@ impl Cluster {
 
     fn outcome_for(&self, broker: BrokerId, log: LogId) -> PartitionOutcome {
         let partition = self.partition(log).cloned();
-        let leads = partition
+        let is_leader = partition
             .as_ref()
             .is_some_and(|now| now.leader == Some(broker));
-        let code = match leads {
+        let code = match is_leader {
             true => ErrorCode::None,
             false => ErrorCode::NewLeaderElected,
         };

@@ -8,7 +8,7 @@ use millrace_model::{
 };
 
 use super::partition::without;
-use super::placement::{pass_leadership, replacement};
+use super::placement::{replacement, transfer_leadership};
 use super::{Cluster, Partition, reject};
 use crate::metadata::Rejection;
 
@@ -33,7 +33,7 @@ impl Cluster {
     #[must_use]
     pub fn unbalanced_leaders(&self, max: usize) -> Vec<LeaderMove> {
         let is_unbalanced = |broker: &BrokerId| {
-            let share = self.counts.share(*broker);
+            let share = self.counts.target_load(*broker);
             self.is_active(*broker) && share.displaced * 100 > share.leaders * TOLERATED_PERCENT
         };
         let moves_to = |to: BrokerId| {
@@ -50,7 +50,7 @@ impl Cluster {
     /// limit `max` includes reassignments in progress. A reassignment towards a cordoned broker is
     /// redirected immediately.
     #[must_use]
-    pub fn drains(
+    pub fn drain_moves(
         &self,
         max: usize,
         mut reserve: impl FnMut(LogId, BrokerId) -> bool,
@@ -62,50 +62,55 @@ impl Cluster {
             .collect();
         if cordoned
             .iter()
-            .all(|it| self.counts.share(*it).replicas == 0)
+            .all(|it| self.counts.target_load(*it).replicas == 0)
         {
             return Vec::new();
         }
         let mut loads = self.loads();
         let mut drain = |is_own: bool, log: LogId, partition: &Partition| {
             let target = partition.target();
-            let mut held = target.iter().copied();
-            let leaving = held.find(|broker| cordoned.contains(broker))?;
-            let staying = without(&target, &[leaving]);
-            let Some(instead) = replacement(&mut loads, &staying, |it| reserve(log, it)) else {
+            let mut replicas = target.iter().copied();
+            let leaving = replicas.find(|broker| cordoned.contains(broker))?;
+            let remaining = without(&target, &[leaving]);
+            let Some(substitute) = replacement(&mut loads, &remaining, |it| reserve(log, it))
+            else {
                 // Internal topics shrink to the number of remaining brokers, including offline
                 // ones, but only once the remaining replicas are all in sync.
                 let are_all = self
                     .brokers()
-                    .all(|it| it.cordoned || staying.contains(&it.id));
-                let are_whole = staying.iter().all(|it| partition.in_sync.contains(it));
-                let shrinks = is_own && are_all && are_whole && !staying.is_empty();
-                return shrinks.then_some((log, staying));
+                    .all(|it| it.cordoned || remaining.contains(&it.id));
+                let are_in_sync = remaining.iter().all(|it| partition.in_sync.contains(it));
+                let should_shrink = is_own && are_all && are_in_sync && !remaining.is_empty();
+                return should_shrink.then_some((log, remaining));
             };
             // The new replica takes the position of the old one, even that of the preferred leader.
-            Some((log, with(&target, leaving, instead)))
+            Some((log, with_replaced(&target, leaving, substitute)))
         };
         let mut drain = |(log, partition): (LogId, &Partition)| {
             let is_own = is_internal_topic(&self.topic(log.topic)?.name);
             drain(is_own, log, partition)
         };
         let moving = self.reassigning().filter_map(&mut drain);
-        let mut drains: Vec<_> = moving.take(max).collect();
+        let mut moves: Vec<_> = moving.take(max).collect();
         let partitions = self.topics().flat_map(|topic| topic.logs());
-        let resting = partitions.filter(|(_, it)| !it.is_reassigning());
-        drains.extend(resting.filter_map(drain).take(self.room_to_move(max)));
-        drains
+        let stable = partitions.filter(|(_, it)| !it.is_reassigning());
+        moves.extend(
+            stable
+                .filter_map(drain)
+                .take(self.reassignment_capacity(max)),
+        );
+        moves
     }
 
     /// Returns how many more reassignments may start, given a limit of `max`.
-    fn room_to_move(&self, max: usize) -> usize {
-        max.saturating_sub(self.moving())
+    fn reassignment_capacity(&self, max: usize) -> usize {
+        max.saturating_sub(self.active_reassignments())
     }
 
     /// Returns the number of reassignments in progress. Those towards an inactive broker do not
     /// count, because it may never return.
     #[must_use]
-    pub fn moving(&self) -> usize {
+    pub fn active_reassignments(&self) -> usize {
         let partitions = self.reassigning();
         let is_copied = |(_, partition): &(LogId, &Partition)| {
             partition.adding.iter().all(|it| self.is_active(*it))
@@ -117,27 +122,27 @@ impl Cluster {
     /// one replica added. The limit `max` includes reassignments in progress. These topics were
     /// created with fewer brokers, so a new broker also becomes the preferred leader of its share.
     #[must_use]
-    pub fn widenings(
+    pub fn internal_topic_expansions(
         &self,
         desired: usize,
         max: usize,
         mut reserve: impl FnMut(LogId, BrokerId) -> bool,
     ) -> Vec<(LogId, Vec<BrokerId>)> {
-        let own = [GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC].into_iter();
-        let own = own.filter_map(|name| self.topic_named(name));
+        let internal = [GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC].into_iter();
+        let internal = internal.filter_map(|name| self.topic_by_name(name));
         let mut loads = self.loads();
-        let widen = |(log, partition): (LogId, &Partition)| {
+        let expand = |(log, partition): (LogId, &Partition)| {
             if partition.replicas.len() >= desired || partition.is_reassigning() {
                 return None;
             }
-            let another = replacement(&mut loads, &partition.replicas, |it| reserve(log, it))?;
+            let added = replacement(&mut loads, &partition.replicas, |it| reserve(log, it))?;
             let mut replicas = partition.replicas.clone();
-            let leads = pass_leadership(&mut loads, *replicas.first()?, another);
-            replicas.insert(if leads { 0 } else { replicas.len() }, another);
+            let becomes_leader = transfer_leadership(&mut loads, *replicas.first()?, added);
+            replicas.insert(if becomes_leader { 0 } else { replicas.len() }, added);
             Some((log, replicas))
         };
-        let partitions = own.flat_map(|topic| topic.logs()).filter_map(widen);
-        partitions.take(self.room_to_move(max)).collect()
+        let partitions = internal.flat_map(|topic| topic.logs()).filter_map(expand);
+        partitions.take(self.reassignment_capacity(max)).collect()
     }
 
     /// Checks that the other brokers can take over a broker's replicas. Internal topics are exempt,
@@ -146,22 +151,22 @@ impl Cluster {
     /// # Errors
     /// `INVALID_REPLICATION_FACTOR` if a partition has more replicas than brokers would remain.
     pub fn check_emptying(&self, broker: BrokerId) -> Result<(), Rejection> {
-        let can = |it: &&super::Broker| !it.cordoned && it.id != broker;
-        let others = self.brokers().filter(can).count();
+        let is_candidate = |it: &&super::Broker| !it.cordoned && it.id != broker;
+        let others = self.brokers().filter(is_candidate).count();
         for topic in self
             .topics()
             .filter(|topic| !is_internal_topic(&topic.name))
         {
-            let held = |(_, partition): &(LogId, &Partition)| {
+            let needs_broker = |(_, partition): &(LogId, &Partition)| {
                 partition.target().contains(&broker) && partition.target().len() > others
             };
-            if let Some((log, partition)) = topic.logs().find(held) {
+            if let Some((log, partition)) = topic.logs().find(needs_broker) {
                 return reject(
                     ErrorCode::InvalidReplicationFactor,
                     format!(
                         "{} has {} replicas, but only {others} brokers would remain without broker \
                          {broker}: add a broker first, or give the partition fewer replicas",
-                        self.title(log),
+                        self.display_name(log),
                         partition.target().len()
                     ),
                 );
@@ -172,7 +177,7 @@ impl Cluster {
 }
 
 /// Returns `replicas` with `from` replaced by `to`.
-fn with(replicas: &[BrokerId], from: BrokerId, to: BrokerId) -> Vec<BrokerId> {
-    let place = |broker: &BrokerId| if *broker == from { to } else { *broker };
-    replicas.iter().map(place).collect()
+fn with_replaced(replicas: &[BrokerId], from: BrokerId, to: BrokerId) -> Vec<BrokerId> {
+    let replace = |broker: &BrokerId| if *broker == from { to } else { *broker };
+    replicas.iter().map(replace).collect()
 }

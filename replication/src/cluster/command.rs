@@ -360,6 +360,6 @@ impl Command {
             Err(PrefixError::Version(version)) => return Err(CommandError::Version(version)),
         };
         rkyv::from_bytes::<Self, rancor::Error>(&body)
-            .map_err(|error| CommandError::Damaged(error.to_string()))
+            .map_err(|error| CommandError::Corrupt(error.to_string()))
     }
 }

@@ -39,16 +39,18 @@ impl Cluster {
         let topic = Arc::make_mut(topic);
         topic.companions = topic.companions.with(Companion::ShareState);
         let logs: Vec<LogId> = topic.logs().map(|(log, _)| log).collect();
-        let changes = logs.into_iter().filter_map(|log| self.renew(log));
+        let changes = logs
+            .into_iter()
+            .filter_map(|log| self.bump_partition_epoch(log));
         Ok(Applied::done(changes.collect()))
     }
 
     /// Returns the companions of a new topic with these settings.
     pub(super) fn initial_companions(&self, overrides: &[Override]) -> Companions {
-        let none = Companions::default();
+        let empty = Companions::default();
         match self.feature_level >= QUEUES && has_delays(overrides) {
-            true => none.with(Companion::Waiting).with(Companion::Schedule),
-            false => none,
+            true => empty.with(Companion::Waiting).with(Companion::Schedule),
+            false => empty,
         }
     }
 

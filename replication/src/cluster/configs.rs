@@ -78,7 +78,7 @@ impl Cluster {
         let before = self.clone();
         self.replace_named_configs(owner.clone(), merged);
         let changed = Changed::NamedConfigs(owner.clone());
-        if !owner.is_of_all_brokers() {
+        if !owner.is_cluster_default() {
             return Ok(Applied::done(vec![changed]));
         }
         Ok(self.apply_config_changes(changed, &before))
@@ -91,18 +91,18 @@ impl Cluster {
             _ => self.topics.keys().copied().collect(),
         };
         let mut changes = vec![changed];
-        changes.extend(self.forget_eligible(&topics, before));
+        changes.extend(self.clear_eligible(&topics, before));
         let leaderless: Vec<LogId> = self.counts.leaderless().collect();
         changes.extend(leaderless.into_iter().filter_map(|log| {
             let partition = self.partition(log)?.clone();
-            self.complete_change(log, partition, ElectionPolicy::Stay)
+            self.complete_change(log, partition, ElectionPolicy::KeepLeader)
         }));
         Applied::done(changes)
     }
 
     /// Clears the eligible replicas of topics whose `min.insync.replicas` changed. They may lack
     /// records that are acknowledged under the new value.
-    fn forget_eligible(&mut self, topics: &[TopicId], before: &Self) -> Vec<Changed> {
+    fn clear_eligible(&mut self, topics: &[TopicId], before: &Self) -> Vec<Changed> {
         let minimum = |cluster: &Self, id| cluster.topic(id).map(|it| cluster.min_in_sync(it));
         let moved = topics.iter();
         let moved = moved.filter(|id| minimum(before, **id) != minimum(self, **id));
@@ -116,7 +116,7 @@ impl Cluster {
                 eligible: Vec::new(),
                 ..partition
             };
-            self.complete_change(log, next, ElectionPolicy::Stay)
+            self.complete_change(log, next, ElectionPolicy::KeepLeader)
         };
         logs.into_iter().filter_map(complete_change).collect()
     }
@@ -149,7 +149,7 @@ impl Cluster {
     }
 
     /// Builds the command for settings that the caller has validated, if every broker supports it.
-    pub(super) fn plan_named(
+    pub(super) fn plan_named_configs(
         &self,
         owner: NamedOwner,
         changes: Vec<(String, Option<String>)>,
@@ -218,7 +218,7 @@ impl NamedOwner {
         }
     }
 
-    fn is_of_all_brokers(&self) -> bool {
+    fn is_cluster_default(&self) -> bool {
         self.kind == NamedKind::Broker && self.name.is_empty()
     }
 }
@@ -320,7 +320,7 @@ mod tests {
             let applied = cluster.apply(Index(index), &command).unwrap();
             let changed = Changed::NamedConfigs(NamedOwner::all_brokers());
             assert_eq!(applied.changes.first(), Some(&changed));
-            cluster.min_in_sync(cluster.topic_named("t").unwrap())
+            cluster.min_in_sync(cluster.topic_by_name("t").unwrap())
         };
         assert_eq!(alter(11, Some("3")), 3);
         assert_eq!(alter(12, None), 2);
@@ -354,7 +354,7 @@ mod tests {
         };
         let command = cluster.plan(request).unwrap();
         cluster.apply(Index(10), &command).unwrap();
-        let topic = cluster.topic_named("t").unwrap();
+        let topic = cluster.topic_by_name("t").unwrap();
         assert_eq!(topic.overrides[0].value, "604800000");
     }
 }

@@ -35,7 +35,7 @@ impl Cluster {
 
     /// Returns whether new replicas can be placed on a broker.
     #[must_use]
-    pub fn takes_replicas(&self, broker: BrokerId) -> bool {
+    pub fn accepts_replicas(&self, broker: BrokerId) -> bool {
         self.broker(broker).is_some_and(|it| !it.cordoned)
             && !self.has_only_cordoned_directories(broker)
     }

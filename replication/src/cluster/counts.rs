@@ -19,7 +19,7 @@ const FOLLOWER_THROTTLE: &str = "follower.replication.throttled.replicas";
 /// Counts and indexes of the cluster that each command keeps up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ClusterCounts {
-    shares: SharedMap<BrokerId, Share>,
+    loads: SharedMap<BrokerId, TargetLoad>,
     /// Partitions whose preferred leader, the first part of the key, is in sync but does not lead.
     displaced: SharedMap<(BrokerId, LogId), ()>,
     reassigning: SharedMap<LogId, ()>,
@@ -35,7 +35,7 @@ pub(super) struct ClusterCounts {
 
 /// One broker's load once all reassignments are complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct TargetLoad {
     /// Number of partitions whose preferred leader is this broker.
     pub(super) leaders: u64,
     /// Number of those that it could lead but does not.
@@ -72,9 +72,9 @@ impl Cluster {
         Some(topic)
     }
 
-    pub(super) fn add_partitions(&mut self, id: TopicId, more: Vec<Arc<Partition>>) -> Option<()> {
+    pub(super) fn add_partitions(&mut self, id: TopicId, added: Vec<Arc<Partition>>) -> Option<()> {
         let topic = Arc::make_mut(self.topics.get_mut(&id)?);
-        for partition in more {
+        for partition in added {
             let log = LogId {
                 topic: id,
                 partition: PartitionId(topic.partition_count()),
@@ -133,8 +133,8 @@ impl Cluster {
 }
 
 impl ClusterCounts {
-    pub(super) fn share(&self, broker: BrokerId) -> Share {
-        self.shares.get(&broker).copied().unwrap_or_default()
+    pub(super) fn target_load(&self, broker: BrokerId) -> TargetLoad {
+        self.loads.get(&broker).copied().unwrap_or_default()
     }
 
     /// Returns the partitions that this broker could lead as their preferred leader, but does not.
@@ -149,7 +149,7 @@ impl ClusterCounts {
 
     /// Returns the first topic name that differs from `name` at most in `.` and `_`, if `name`
     /// contains either.
-    pub(super) fn colliding(&self, name: &str) -> Option<&str> {
+    pub(super) fn colliding_name(&self, name: &str) -> Option<&str> {
         let first = MetricName(name.replace('_', ".").into());
         let (found, ()) = self.metric_names.iter_from(&first).next()?;
         found.folded().eq(first.folded()).then_some(&*found.0)
@@ -182,9 +182,9 @@ impl ClusterCounts {
             step.mark(&mut self.throttled, topic.id);
         }
         step.count(&mut self.settings_len, settings_len(&topic.overrides));
-        let mut print = Fingerprint::new();
-        print.topic(topic);
-        step.count(&mut self.checksum, print.value());
+        let mut fingerprint = Fingerprint::new();
+        fingerprint.topic(topic);
+        step.count(&mut self.checksum, fingerprint.value());
     }
 
     fn count_partition(&mut self, step: Step, log: LogId, partition: &Partition) {
@@ -196,13 +196,13 @@ impl ClusterCounts {
                 && partition.leader != Some(broker)
                 && partition.in_sync.contains(&broker)
                 && !partition.is_reassigning();
-            let mut share = self.share(broker);
+            let mut share = self.target_load(broker);
             step.count(&mut share.replicas, 1);
             step.count(&mut share.leaders, is_preferred.into());
             step.count(&mut share.displaced, is_displaced.into());
             match share.replicas {
-                0 => self.shares.remove(&broker),
-                _ => self.shares.insert(broker, share),
+                0 => self.loads.remove(&broker),
+                _ => self.loads.insert(broker, share),
             };
             if is_displaced {
                 step.mark(&mut self.displaced, (broker, log));
@@ -214,11 +214,11 @@ impl ClusterCounts {
         if partition.leader.is_none() {
             step.mark(&mut self.leaderless, log);
         }
-        let mut print = Fingerprint::new();
-        print.bytes(&log.topic.0);
-        print.number(log.partition.0.into());
-        print.partition(partition);
-        step.count(&mut self.checksum, print.value());
+        let mut fingerprint = Fingerprint::new();
+        fingerprint.bytes(&log.topic.0);
+        fingerprint.number(log.partition.0.into());
+        fingerprint.partition(partition);
+        step.count(&mut self.checksum, fingerprint.value());
     }
 }
 

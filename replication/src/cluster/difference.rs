@@ -12,25 +12,26 @@ impl Cluster {
     /// result as following every command in between: a topic that was deleted and recreated under
     /// the same name is first deleted, then created.
     #[must_use]
-    pub fn changes_to(&self, later: &Self) -> Vec<Changed> {
+    pub fn changes_to(&self, newer: &Self) -> Vec<Changed> {
         let mut changes = Vec::new();
-        if (self.id, self.feature_level) != (later.id, later.feature_level)
-            || self.deleted != later.deleted
+        if (self.id, self.feature_level) != (newer.id, newer.feature_level)
+            || self.deleted != newer.deleted
         {
             changes.push(Changed::Cluster);
         }
-        changes.extend(self.broker_changes(later));
-        changes.extend(self.config_changes(later));
-        changes.extend(self.replica_fault_changes(later));
-        changes.extend(self.named_changes(later));
-        changes.extend(self.access.changes_to(&later.access));
-        changes.extend((self.tokens != later.tokens).then_some(Changed::Tokens));
-        let gone = self.topics.values();
+        changes.extend(self.broker_changes(newer));
+        changes.extend(self.config_changes(newer));
+        changes.extend(self.replica_fault_changes(newer));
+        changes.extend(self.named_config_changes(newer));
+        changes.extend(self.access.changes_to(&newer.access));
+        changes.extend((self.tokens != newer.tokens).then_some(Changed::Tokens));
+        let removed = self.topics.values();
         changes.extend(
-            gone.filter(|topic| later.topic(topic.id).is_none())
+            removed
+                .filter(|topic| newer.topic(topic.id).is_none())
                 .map(|topic| topic.deleted()),
         );
-        for topic in later.topics.values() {
+        for topic in newer.topics.values() {
             match self.topics.get(&topic.id) {
                 None => changes.push(Changed::TopicCreated(topic.id)),
                 Some(before) if Arc::ptr_eq(before, topic) => {}
@@ -40,39 +41,39 @@ impl Cluster {
         changes
     }
 
-    fn broker_changes(&self, later: &Self) -> Vec<Changed> {
-        let changed = later
+    fn broker_changes(&self, newer: &Self) -> Vec<Changed> {
+        let changed = newer
             .brokers()
             .filter(|broker| self.broker(broker.id) != Some(broker))
             .map(|broker| Changed::Broker(broker.id));
-        let gone = self
+        let removed = self
             .brokers()
-            .filter(|broker| later.broker(broker.id).is_none())
+            .filter(|broker| newer.broker(broker.id).is_none())
             .map(|broker| Changed::BrokerGone(broker.id));
-        changed.chain(gone).collect()
+        changed.chain(removed).collect()
     }
 
-    fn config_changes(&self, later: &Self) -> Vec<Changed> {
-        let owners = later.configs.keys();
-        let gone = self
+    fn config_changes(&self, newer: &Self) -> Vec<Changed> {
+        let owners = newer.configs.keys();
+        let removed = self
             .configs
             .keys()
-            .filter(|owner| !later.configs.contains_key(owner));
-        let differs = |owner: &&ConfigOwner| self.configs(**owner) != later.configs(**owner);
+            .filter(|owner| !newer.configs.contains_key(owner));
+        let differs = |owner: &&ConfigOwner| self.configs(**owner) != newer.configs(**owner);
         let changed = |owner: &ConfigOwner| match *owner {
             ConfigOwner::AllBrokers => Changed::BrokerConfigs(None),
             ConfigOwner::Broker(broker) => Changed::BrokerConfigs(Some(broker)),
             ConfigOwner::Topic(topic) => Changed::TopicConfigs(topic),
         };
-        owners.chain(gone).filter(differs).map(changed).collect()
+        owners.chain(removed).filter(differs).map(changed).collect()
     }
 
-    fn named_changes(&self, later: &Self) -> Vec<Changed> {
-        let changed = later.named_configs.difference(&self.named_configs);
-        let gone = self.named_configs.keys();
-        let gone = gone.filter(|owner| !later.named_configs.contains_key(*owner));
-        let all = changed.into_iter().chain(gone);
-        all.cloned().map(Changed::NamedConfigs).collect()
+    fn named_config_changes(&self, newer: &Self) -> Vec<Changed> {
+        let changed = newer.named_configs.difference(&self.named_configs);
+        let removed = self.named_configs.keys();
+        let removed = removed.filter(|owner| !newer.named_configs.contains_key(*owner));
+        let owners = changed.into_iter().chain(removed);
+        owners.cloned().map(Changed::NamedConfigs).collect()
     }
 
     /// Returns whether `incarnation` is the broker's registered incarnation.
@@ -96,12 +97,12 @@ impl ClusterTopic {
         }
     }
 
-    fn changes_to(&self, later: &Self) -> Vec<Changed> {
+    fn changes_to(&self, newer: &Self) -> Vec<Changed> {
         let mut changes = Vec::new();
-        if self.overrides != later.overrides {
+        if self.overrides != newer.overrides {
             changes.push(Changed::TopicConfigs(self.id));
         }
-        for (number, partition) in (0..).zip(&later.partitions) {
+        for (number, partition) in (0..).zip(&newer.partitions) {
             let before = usize::try_from(number)
                 .ok()
                 .and_then(|at| self.partitions.get(at));

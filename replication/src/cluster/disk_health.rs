@@ -62,7 +62,7 @@ pub struct DiskHealth {
     samples: VecDeque<u64>,
     pending_ms: Option<u64>,
     is_full: bool,
-    ticked: Timestamp,
+    last_tick: Timestamp,
     peers: BTreeMap<BrokerId, (DiskReport, Timestamp)>,
     fault: Option<DiskFault>,
     slow_since: Option<Timestamp>,
@@ -79,7 +79,7 @@ impl DiskHealth {
             samples: VecDeque::new(),
             pending_ms: None,
             is_full: false,
-            ticked: now,
+            last_tick: now,
             peers: BTreeMap::new(),
             fault: None,
             slow_since: None,
@@ -89,7 +89,7 @@ impl DiskHealth {
     }
 
     /// Records that a probe write has started.
-    pub fn probe_began(&mut self) {
+    pub fn probe_started(&mut self) {
         self.pending_ms = Some(0);
     }
 
@@ -109,15 +109,15 @@ impl DiskHealth {
 
     /// Re-evaluates the disk. `brokers` is the number of unfenced brokers, including this one.
     pub fn tick(&mut self, now: Timestamp, is_full: bool, brokers: usize) {
-        let step = elapsed(self.ticked, now).min(MAX_TICK_MS);
+        let step = elapsed(self.last_tick, now).min(MAX_TICK_MS);
         self.pending_ms = self.pending_ms.map(|pending| pending + step);
-        (self.ticked, self.is_full) = (now, is_full);
+        (self.last_tick, self.is_full) = (now, is_full);
         self.peers
             .retain(|_, (_, at)| elapsed(*at, now) <= REPORT_MS);
         let is_slow = self.is_slow(brokers);
         self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
         let since_fault = self.faulty_at.map(|at| elapsed(at, now));
-        let Some(fault) = self.present_fault(now, brokers) else {
+        let Some(fault) = self.current_fault(now, brokers) else {
             let is_held = since_fault.is_some_and(|ms| ms < self.hold_ms);
             self.fault = self.fault.filter(|_| is_held);
             return;
@@ -162,12 +162,12 @@ impl DiskHealth {
         self.pending_ms.unwrap_or(0)
     }
 
-    fn present_fault(&self, now: Timestamp, brokers: usize) -> Option<DiskFault> {
+    fn current_fault(&self, now: Timestamp, brokers: usize) -> Option<DiskFault> {
         let pending = self.pending_ms();
-        if pending >= HUNG_MS && self.are_better(brokers, |ms| ms <= pending / 10) {
+        if pending >= HUNG_MS && self.are_peers_healthier(brokers, |ms| ms <= pending / 10) {
             return Some(DiskFault::Hung);
         }
-        if self.is_full && self.are_better(brokers, |ms| ms < HUNG_MS) {
+        if self.is_full && self.are_peers_healthier(brokers, |ms| ms < HUNG_MS) {
             return Some(DiskFault::Full);
         }
         let slow_ms = elapsed(self.slow_since?, now);
@@ -175,26 +175,32 @@ impl DiskHealth {
     }
 
     fn is_slow(&self, brokers: usize) -> bool {
-        let own = self.median_ms();
+        let local_ms = self.median_ms();
         match self.fault {
-            None => own >= SLOW_MS && self.are_better(brokers, |ms| ms < SLOW_MS && ms <= own / 5),
-            Some(_) => own >= SLOW_MS / 2 && self.are_better(brokers, |ms| ms <= own / 3),
+            None => {
+                local_ms >= SLOW_MS
+                    && self.are_peers_healthier(brokers, |ms| ms < SLOW_MS && ms <= local_ms / 5)
+            }
+            Some(_) => {
+                local_ms >= SLOW_MS / 2
+                    && self.are_peers_healthier(brokers, |ms| ms <= local_ms / 3)
+            }
         }
     }
 
     /// Returns whether at least half of the brokers have space and a latency that satisfies
     /// `is_better`.
-    fn are_better(&self, brokers: usize, is_better: impl Fn(u64) -> bool) -> bool {
+    fn are_peers_healthier(&self, brokers: usize, is_better: impl Fn(u64) -> bool) -> bool {
         let reports = self.peers.values().map(|(report, _)| report);
-        let better = reports.filter(|it| !it.is_full && is_better(it.latency_ms));
-        better.count() * 2 >= brokers.max(1)
+        let healthier = reports.filter(|it| !it.is_full && is_better(it.latency_ms));
+        healthier.count() * 2 >= brokers.max(1)
     }
 
     /// Returns the median probe latency. Missing samples count as zero.
     fn median_ms(&self) -> u64 {
         let mut sorted = [0; WINDOW];
-        for (place, sample) in sorted.iter_mut().zip(&self.samples) {
-            *place = *sample;
+        for (slot, sample) in sorted.iter_mut().zip(&self.samples) {
+            *slot = *sample;
         }
         sorted.sort_unstable();
         sorted[WINDOW / 2]
@@ -209,9 +215,9 @@ fn elapsed(since: Timestamp, now: Timestamp) -> u64 {
 mod tests {
     use super::*;
 
-    const FAST: DiskReport = took(1);
+    const FAST: DiskReport = report_with_latency(1);
 
-    const fn took(latency_ms: u64) -> DiskReport {
+    const fn report_with_latency(latency_ms: u64) -> DiskReport {
         DiskReport {
             is_full: false,
             latency_ms,
@@ -232,18 +238,23 @@ mod tests {
         }
 
         /// Advances the time by `ms`. A latency of `u64::MAX` means a probe that never finishes.
-        fn pass(&mut self, ms: u64, own: DiskReport, peers: [DiskReport; 2]) -> Option<DiskFault> {
+        fn advance(
+            &mut self,
+            ms: u64,
+            local: DiskReport,
+            peers: [DiskReport; 2],
+        ) -> Option<DiskFault> {
             for _ in 0..ms / 100 {
-                if own.latency_ms == u64::MAX && self.health.pending_ms.is_none() {
-                    self.health.probe_began();
-                } else if own.latency_ms != u64::MAX && self.now.0 % 500 == 0 {
-                    self.health.probe_ended(own.latency_ms);
+                if local.latency_ms == u64::MAX && self.health.pending_ms.is_none() {
+                    self.health.probe_started();
+                } else if local.latency_ms != u64::MAX && self.now.0 % 500 == 0 {
+                    self.health.probe_ended(local.latency_ms);
                 }
                 self.now.0 += 100;
                 for (id, report) in (2..).zip(peers) {
                     self.health.peer_reported(self.now, BrokerId(id), report);
                 }
-                self.health.tick(self.now, own.is_full, 3);
+                self.health.tick(self.now, local.is_full, 3);
             }
             self.health.fault()
         }
@@ -252,13 +263,26 @@ mod tests {
     #[test]
     fn a_single_slow_disk_is_faulty_until_it_stays_healthy() {
         let mut broker = Broker::new();
-        assert_eq!(broker.pass(2_000, took(300), [FAST; 2]), None);
-        assert_eq!(broker.pass(5_000, FAST, [FAST; 2]), None, "it was a burst");
+        assert_eq!(
+            broker.advance(2_000, report_with_latency(300), [FAST; 2]),
+            None
+        );
+        assert_eq!(
+            broker.advance(5_000, FAST, [FAST; 2]),
+            None,
+            "it was a burst"
+        );
         let slow = Some(DiskFault::Slow);
-        assert_eq!(broker.pass(6_000, took(300), [FAST; 2]), slow);
-        assert_eq!(broker.pass(9_000, took(25), [FAST; 2]), slow);
-        assert_eq!(broker.pass(3_000, FAST, [FAST; 2]), slow);
-        assert_eq!(broker.pass(3_000, FAST, [FAST; 2]), None);
+        assert_eq!(
+            broker.advance(6_000, report_with_latency(300), [FAST; 2]),
+            slow
+        );
+        assert_eq!(
+            broker.advance(9_000, report_with_latency(25), [FAST; 2]),
+            slow
+        );
+        assert_eq!(broker.advance(3_000, FAST, [FAST; 2]), slow);
+        assert_eq!(broker.advance(3_000, FAST, [FAST; 2]), None);
     }
 
     #[test]
@@ -267,30 +291,54 @@ mod tests {
             is_full: true,
             ..FAST
         };
-        for (own, peers) in [
-            (took(900), [took(100), took(50)]),
-            (took(300), [FAST, took(300)]),
-            (took(u64::MAX), [took(60_000); 2]),
+        for (local, peers) in [
+            (
+                report_with_latency(900),
+                [report_with_latency(100), report_with_latency(50)],
+            ),
+            (report_with_latency(300), [FAST, report_with_latency(300)]),
+            (
+                report_with_latency(u64::MAX),
+                [report_with_latency(60_000); 2],
+            ),
             (full, [full, FAST]),
         ] {
-            assert_eq!(Broker::new().pass(60_000, own, peers), None, "{own:?}");
+            assert_eq!(
+                Broker::new().advance(60_000, local, peers),
+                None,
+                "{local:?}"
+            );
         }
     }
 
     #[test]
     fn a_fault_ends_when_the_other_disks_become_as_slow() {
         let mut broker = Broker::new();
-        assert!(broker.pass(6_000, took(300), [FAST; 2]).is_some());
-        assert_eq!(broker.pass(4_000, took(300), [took(200); 2]), None);
+        assert!(
+            broker
+                .advance(6_000, report_with_latency(300), [FAST; 2])
+                .is_some()
+        );
+        assert_eq!(
+            broker.advance(
+                4_000,
+                report_with_latency(300),
+                [report_with_latency(200); 2]
+            ),
+            None
+        );
     }
 
     #[test]
     fn a_pending_probe_is_a_hung_disk_but_a_paused_process_is_not() {
-        let (mut broker, hung) = (Broker::new(), took(u64::MAX));
-        assert_eq!(broker.pass(100, hung, [FAST; 2]), None);
+        let (mut broker, hung) = (Broker::new(), report_with_latency(u64::MAX));
+        assert_eq!(broker.advance(100, hung, [FAST; 2]), None);
         broker.now.0 += 60_000;
-        assert_eq!(broker.pass(1_000, hung, [FAST; 2]), None);
-        assert_eq!(broker.pass(1_000, hung, [FAST; 2]), Some(DiskFault::Hung));
+        assert_eq!(broker.advance(1_000, hung, [FAST; 2]), None);
+        assert_eq!(
+            broker.advance(1_000, hung, [FAST; 2]),
+            Some(DiskFault::Hung)
+        );
     }
 
     #[test]
@@ -301,12 +349,12 @@ mod tests {
             ..FAST
         };
         for hold_ms in [3_000, 6_000, 12_000, 24_000, 48_000, 60_000, 60_000] {
-            assert_eq!(broker.pass(100, full, [FAST; 2]), Some(DiskFault::Full));
-            assert!(broker.pass(hold_ms - 100, FAST, [FAST; 2]).is_some());
-            assert_eq!(broker.pass(100, FAST, [FAST; 2]), None);
+            assert_eq!(broker.advance(100, full, [FAST; 2]), Some(DiskFault::Full));
+            assert!(broker.advance(hold_ms - 100, FAST, [FAST; 2]).is_some());
+            assert_eq!(broker.advance(100, FAST, [FAST; 2]), None);
         }
-        broker.pass(RELAPSE_MS, FAST, [FAST; 2]);
-        broker.pass(100, full, [FAST; 2]);
-        assert_eq!(broker.pass(3_000, FAST, [FAST; 2]), None);
+        broker.advance(RELAPSE_MS, FAST, [FAST; 2]);
+        broker.advance(100, full, [FAST; 2]);
+        assert_eq!(broker.advance(3_000, FAST, [FAST; 2]), None);
     }
 }

@@ -6,7 +6,7 @@
 
 use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId};
 
-use super::partition::{among, without};
+use super::partition::{intersection, without};
 use super::{
     Applied, BrokerState, Changed, Cluster, CommandResult, ElectionKind, LeaderRecovery, Partition,
     PartitionOutcome,
@@ -18,7 +18,7 @@ use crate::planted::{Planted, is_planted};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ElectionPolicy {
     /// Keep the current leader if possible.
-    Stay,
+    KeepLeader,
     /// Elect the first replica if possible.
     Preferred,
     /// Elect any active replica if there is no better candidate.
@@ -51,7 +51,7 @@ impl Cluster {
                 || is_planted(Planted::UncleanElection),
         };
         let completed = complete_reassignment(&mut next, rules.min_in_sync);
-        next.in_sync = among(&next.replicas, &next.in_sync);
+        next.in_sync = intersection(&next.replicas, &next.in_sync);
         populate_eligible(before, &mut next, rules);
         next.eligible.retain(|it| !self.lacks_records(log, *it));
         self.elect(&mut next, rules, policy);
@@ -98,7 +98,7 @@ impl Cluster {
     /// leader, else any active replica if unclean elections are enabled.
     fn elect(&self, next: &mut Partition, rules: Rules, policy: ElectionPolicy) {
         let before = next.leader;
-        let elected = self.choose(next, rules, policy);
+        let elected = self.choose_leader(next, rules, policy);
         next.leader = elected.map(|(leader, _)| leader);
         match elected {
             Some((leader, clean)) => {
@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     /// Returns the leader, and whether it is known to have all acknowledged records.
-    fn choose(
+    fn choose_leader(
         &self,
         next: &Partition,
         rules: Rules,
@@ -128,7 +128,9 @@ impl Cluster {
         // A replica that is being removed is the last candidate.
         let candidates = || target.iter().chain(&next.removing).copied();
         let present = next.leader.filter(|leader| {
-            next.in_sync.contains(leader) && self.serves(*leader) && next.replicas.contains(leader)
+            next.in_sync.contains(leader)
+                && self.can_remain_leader(*leader)
+                && next.replicas.contains(leader)
         });
         let in_sync = |broker: &BrokerId| next.in_sync.contains(broker);
         if policy == ElectionPolicy::Preferred
@@ -154,8 +156,8 @@ impl Cluster {
                 return Some((leader, false));
             }
         }
-        let any = candidates().find(can_lead).filter(|_| rules.unclean);
-        any.map(|leader| (leader, false))
+        let unclean_candidate = candidates().find(can_lead).filter(|_| rules.unclean);
+        unclean_candidate.map(|leader| (leader, false))
     }
 
     /// Returns the first in-sync replica on an active broker.
@@ -175,7 +177,7 @@ impl Cluster {
     }
 
     /// Returns whether a broker may continue to lead.
-    fn serves(&self, id: BrokerId) -> bool {
+    fn can_remain_leader(&self, id: BrokerId) -> bool {
         self.broker(id)
             .is_some_and(|broker| broker.state != BrokerState::Fenced)
     }
@@ -210,8 +212,9 @@ impl Cluster {
             return (ErrorCode::ElectionNotNeeded, None);
         }
         if kind == ElectionKind::Preferred {
-            let can = |first: BrokerId| partition.in_sync.contains(&first) && self.is_active(first);
-            if !preferred.is_some_and(can) {
+            let can_lead =
+                |first: BrokerId| partition.in_sync.contains(&first) && self.is_active(first);
+            if !preferred.is_some_and(can_lead) {
                 return (ErrorCode::PreferredLeaderNotAvailable, None);
             }
         }
@@ -228,7 +231,7 @@ fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
         return false;
     }
     let target = next.target();
-    let in_sync = among(&target, &next.in_sync);
+    let in_sync = intersection(&target, &next.in_sync);
     let arrived = next.adding.iter().all(|broker| in_sync.contains(broker));
     if !arrived || in_sync.len() < min_in_sync.min(target.len()).max(1) {
         return false;
@@ -244,7 +247,7 @@ fn complete_reassignment(next: &mut Partition, min_in_sync: usize) -> bool {
 fn populate_eligible(before: &Partition, next: &mut Partition, rules: Rules) {
     let mut eligible = next.eligible.clone();
     eligible.extend(without(&before.in_sync, &next.in_sync));
-    next.eligible = among(&next.replicas, &without(&eligible, &next.in_sync));
+    next.eligible = intersection(&next.replicas, &without(&eligible, &next.in_sync));
     drop_eligible(next, rules);
 }
 

@@ -66,7 +66,7 @@ impl FoundingId {
     /// Returns the founding ID that this incarnation assigns. An incarnation founds at most one
     /// cluster, because the result is stored in its data directory.
     #[must_use]
-    pub const fn by(incarnation: IncarnationId) -> Self {
+    pub const fn from_incarnation(incarnation: IncarnationId) -> Self {
         Self(incarnation.0)
     }
 
@@ -101,9 +101,9 @@ impl FoundingClaim {
     /// broker has to learn its commit index again.
     #[must_use]
     pub fn is_foreign_to(&self, other: &Self) -> bool {
-        let differ =
+        let ids_differ =
             matches!((self.founding, other.founding), (Some(one), Some(two)) if one != two);
-        differ && (self.is_committed || other.is_committed)
+        ids_differ && (self.is_committed || other.is_committed)
     }
 
     /// Returns whether a node with this claim accepts a quorum message from a node that claims
@@ -156,7 +156,7 @@ impl FoundingClaim {
 impl Command {
     /// Returns the command that sets the cluster's founding ID.
     #[must_use]
-    pub fn name_founding(founding_id: FoundingId) -> Self {
+    pub fn founding_id_command(founding_id: FoundingId) -> Self {
         Self::AlterConfigs {
             owner: ConfigOwner::AllBrokers,
             changes: vec![ConfigChange {
@@ -169,7 +169,7 @@ impl Command {
     /// Returns the founding ID that this command sets, if any, or `Some(None)` if it would remove
     /// the ID.
     #[must_use]
-    pub fn named_founding(&self) -> Option<Option<FoundingId>> {
+    pub fn assigned_founding_id(&self) -> Option<Option<FoundingId>> {
         let Self::AlterConfigs { owner, changes } = self else {
             return None;
         };
@@ -194,29 +194,32 @@ impl Cluster {
     /// that differ in these almost certainly have different fingerprints.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
-        let mut print = Fingerprint::new();
-        print.number(u64::from(self.feature_level));
-        print.number(self.next_producer_id.cast_unsigned());
+        let mut fingerprint = Fingerprint::new();
+        fingerprint.number(u64::from(self.feature_level));
+        fingerprint.number(self.next_producer_id.cast_unsigned());
         for broker in self.brokers() {
-            print.number(u64::from(broker.id.0));
-            print.number(broker.epoch.0);
-            print.bytes(&broker.incarnation.0);
+            fingerprint.number(u64::from(broker.id.0));
+            fingerprint.number(broker.epoch.0);
+            fingerprint.bytes(&broker.incarnation.0);
         }
-        self.access.print(|bytes| print.bytes(bytes));
+        self.access.print(|bytes| fingerprint.bytes(bytes));
         for token in self.tokens() {
-            print.bytes(token.id.as_bytes());
-            print.number(token.expiry_ms.cast_unsigned());
+            fingerprint.bytes(token.id.as_bytes());
+            fingerprint.number(token.expiry_ms.cast_unsigned());
         }
         if self.feature_level >= LARGE_METADATA {
             // Brokers compare their copies periodically, which must not visit every topic.
-            print.number(self.counts.checksum());
-            return print.0;
+            fingerprint.number(self.counts.checksum());
+            return fingerprint.0;
         }
         for topic in self.topics() {
-            print.topic(topic);
-            topic.partitions.iter().for_each(|it| print.partition(it));
+            fingerprint.topic(topic);
+            topic
+                .partitions
+                .iter()
+                .for_each(|it| fingerprint.partition(it));
         }
-        print.0
+        fingerprint.0
     }
 
     /// Returns a summary of this copy of the metadata.
@@ -298,7 +301,7 @@ mod tests {
     use super::*;
     use crate::quorum::Appended;
 
-    const ONE: FoundingId = FoundingId([1; 16]);
+    const FOUNDING_ID: FoundingId = FoundingId([1; 16]);
     const OTHER: FoundingId = FoundingId([2; 16]);
 
     fn claim(founding_id: Option<FoundingId>, is_committed: bool) -> FoundingClaim {
@@ -308,29 +311,29 @@ mod tests {
         }
     }
 
-    fn founded(by: FoundingId) -> Cluster {
+    fn founded(founding_id: FoundingId) -> Cluster {
         let mut cluster = Cluster::default();
-        let found = Command::CreateCluster {
+        let create = Command::CreateCluster {
             cluster: ClusterId([7; 16]),
             level: 2,
         };
-        cluster.apply(Index(1), &found).unwrap();
+        cluster.apply(Index(1), &create).unwrap();
         assert_eq!(cluster.founding_id(), None);
         cluster
-            .apply(Index(2), &Command::name_founding(by))
+            .apply(Index(2), &Command::founding_id_command(founding_id))
             .unwrap();
         cluster
     }
 
     #[test]
     fn the_founding_id_is_stored_with_the_metadata() {
-        let cluster = founded(ONE);
-        assert_eq!(cluster.founding_id(), Some(ONE));
+        let cluster = founded(FOUNDING_ID);
+        assert_eq!(cluster.founding_id(), Some(FOUNDING_ID));
         let restored = Cluster::from_snapshot(&cluster.to_snapshot()).unwrap();
-        assert_eq!(restored.founding_id(), Some(ONE));
+        assert_eq!(restored.founding_id(), Some(FOUNDING_ID));
         assert_eq!(
-            Command::name_founding(ONE).named_founding(),
-            Some(Some(ONE))
+            Command::founding_id_command(FOUNDING_ID).assigned_founding_id(),
+            Some(Some(FOUNDING_ID))
         );
         assert_eq!(FoundingId::parse(&"+1".repeat(16)), None);
     }
@@ -339,12 +342,12 @@ mod tests {
     fn a_claim_has_a_canonical_encoding() {
         for it in [
             claim(None, false),
-            claim(Some(ONE), false),
+            claim(Some(FOUNDING_ID), false),
             claim(Some(OTHER), true),
         ] {
             assert_eq!(FoundingClaim::from_bytes(&it.to_bytes()), it);
         }
-        let bytes = claim(Some(ONE), true).to_bytes();
+        let bytes = claim(Some(FOUNDING_ID), true).to_bytes();
         assert_eq!(bytes[..18], [1; 18]);
         assert_eq!(bytes[18..], [0; 14]);
     }
@@ -358,39 +361,39 @@ mod tests {
             entries: Vec::new(),
         };
         let response = Body::AppendResponse(Appended::Matched(Index(3)));
-        let own = claim(Some(ONE), true);
-        let may = |sender, body| own.admits(&sender, body);
+        let local = claim(Some(FOUNDING_ID), true);
+        let admits = |sender, body| local.admits(&sender, body);
         assert!(
-            may(claim(Some(ONE), false), &append),
+            admits(claim(Some(FOUNDING_ID), false), &append),
             "it is about to be told"
         );
-        assert!(!may(claim(Some(OTHER), true), &append));
-        assert!(!may(claim(Some(OTHER), true), &response));
+        assert!(!admits(claim(Some(OTHER), true), &append));
+        assert!(!admits(claim(Some(OTHER), true), &response));
         // An initial voter that was down when the cluster was founded.
-        assert!(!may(claim(None, false), &append));
-        assert!(may(claim(None, false), &response));
+        assert!(!admits(claim(None, false), &append));
+        assert!(admits(claim(None, false), &response));
         // A node without a committed founding ID accepts entries from one that has it.
-        assert!(claim(None, false).admits(&own, &append));
-        assert!(claim(Some(OTHER), false).admits(&own, &append));
-        assert!(own.contradicts(&claim(Some(OTHER), true)));
-        assert!(!own.contradicts(&claim(Some(OTHER), false)));
-        assert!(!own.contradicts(&own));
-        assert!(own.is_foreign_to(&claim(Some(OTHER), false)));
-        assert!(!own.is_foreign_to(&claim(None, false)) && !own.is_foreign_to(&own));
+        assert!(claim(None, false).admits(&local, &append));
+        assert!(claim(Some(OTHER), false).admits(&local, &append));
+        assert!(local.contradicts(&claim(Some(OTHER), true)));
+        assert!(!local.contradicts(&claim(Some(OTHER), false)));
+        assert!(!local.contradicts(&local));
+        assert!(local.is_foreign_to(&claim(Some(OTHER), false)));
+        assert!(!local.is_foreign_to(&claim(None, false)) && !local.is_foreign_to(&local));
     }
 
     #[test]
     fn different_copies_have_different_fingerprints() {
-        let one = founded(ONE);
-        assert_eq!(one.fingerprint(), one.clone().fingerprint());
-        let mut grown = one.clone();
+        let cluster = founded(FOUNDING_ID);
+        assert_eq!(cluster.fingerprint(), cluster.clone().fingerprint());
+        let mut grown = cluster.clone();
         let level = Command::SetFeatureLevel { level: 2 };
         let _ = grown.apply(Index(3), &level);
         assert_eq!(
-            one.fingerprint(),
+            cluster.fingerprint(),
             grown.fingerprint(),
             "nothing is different but the place"
         );
-        assert_ne!(one.fingerprint(), Cluster::default().fingerprint());
+        assert_ne!(cluster.fingerprint(), Cluster::default().fingerprint());
     }
 }

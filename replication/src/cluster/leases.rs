@@ -9,7 +9,7 @@
 //! they learn of a new leader. A longer grant would delay failover, because the previous leader is
 //! usually the broker that died.
 //!
-//! If a broker's port is reported as closed ([`LeaseInput::Gone`]), its process has exited and it
+//! If a broker's port is reported as closed ([`LeaseInput::Exited`]), its process has exited and it
 //! is fenced at once. Such a report is trusted once per broker epoch: if heartbeats continue
 //! afterwards, only a timeout can fence the broker again.
 //!
@@ -78,7 +78,7 @@ pub enum LeaseInput {
     /// A broker's heartbeat.
     Heartbeat(Heartbeat),
     /// The broker's port is closed, so its process has exited.
-    Gone(BrokerId),
+    Exited(BrokerId),
     /// Time passed.
     Tick,
 }
@@ -106,12 +106,12 @@ struct Lease {
     epoch: BrokerEpoch,
     until: Timestamp,
     /// The start of the current series of timely heartbeats.
-    held_since: Timestamp,
-    /// The last proposal. It is not repeated before `patient_until`, because it may be in flight.
+    healthy_since: Timestamp,
+    /// The last proposal. It is not repeated before `retry_at`, because it may be in flight.
     proposed: Option<LeaseProposal>,
-    patient_until: Timestamp,
+    retry_at: Timestamp,
     /// The time at which the broker's shutdown was announced.
-    leaving_since: Option<Timestamp>,
+    shutdown_announced_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,7 +156,7 @@ struct Report {
 pub struct Leases {
     settings: LeaseSettings,
     grace_ms: u64,
-    leads: bool,
+    is_leader: bool,
     leases: BTreeMap<BrokerId, Lease>,
     /// Closed-port reports for broker epochs that are still registered.
     reports: BTreeMap<BrokerId, Report>,
@@ -170,7 +170,7 @@ impl Leases {
         Self {
             settings,
             grace_ms: 0,
-            leads: false,
+            is_leader: false,
             leases: BTreeMap::new(),
             reports: BTreeMap::new(),
             fencings: BTreeMap::new(),
@@ -192,22 +192,22 @@ impl Leases {
     ) {
         match input {
             LeaseInput::Lead => {
-                self.leads = true;
+                self.is_leader = true;
                 self.fencings.clear();
                 self.leases.clear();
                 self.reports.clear();
                 self.sync_leases(now, cluster);
-                let until = later(now, self.settings.session_timeout_ms / 2);
+                let until = add_ms(now, self.settings.session_timeout_ms / 2);
                 self.leases.values_mut().for_each(|it| it.until = until);
             }
             LeaseInput::Resign => {
-                self.leads = false;
+                self.is_leader = false;
                 self.fencings.clear();
                 self.leases.clear();
                 self.reports.clear();
             }
-            LeaseInput::Heartbeat(heartbeat) => self.beat(now, cluster, heartbeat, effects),
-            LeaseInput::Gone(broker) => self.report(now, cluster, broker, effects),
+            LeaseInput::Heartbeat(heartbeat) => self.on_heartbeat(now, cluster, heartbeat, effects),
+            LeaseInput::Exited(broker) => self.report(now, cluster, broker, effects),
             LeaseInput::Tick => self.tick(now, cluster, effects),
         }
     }
@@ -215,11 +215,11 @@ impl Leases {
     /// Returns the time at which the next lease expires.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
-        let due = |lease: &Lease| later(lease.until, self.grace_ms).max(lease.patient_until);
+        let due = |lease: &Lease| add_ms(lease.until, self.grace_ms).max(lease.retry_at);
         self.leases.values().map(due).min()
     }
 
-    fn beat(
+    fn on_heartbeat(
         &mut self,
         now: Timestamp,
         cluster: &Cluster,
@@ -227,14 +227,14 @@ impl Leases {
         effects: &mut Vec<LeaseEffect>,
     ) {
         let Heartbeat { broker, epoch, .. } = heartbeat;
-        let known = cluster.broker(broker);
-        let code = match known {
-            _ if !self.leads => ErrorCode::NotController,
+        let registered = cluster.broker(broker);
+        let code = match registered {
+            _ if !self.is_leader => ErrorCode::NotController,
             None => ErrorCode::BrokerIdNotRegistered,
-            Some(known) if known.epoch != epoch => ErrorCode::StaleBrokerEpoch,
+            Some(registered) if registered.epoch != epoch => ErrorCode::StaleBrokerEpoch,
             Some(_) => ErrorCode::None,
         };
-        let state = known.map_or(BrokerState::Fenced, |known| known.state);
+        let state = registered.map_or(BrokerState::Fenced, |registered| registered.state);
         let is_valid = code == ErrorCode::None;
         effects.push(LeaseEffect::Response {
             broker,
@@ -245,23 +245,23 @@ impl Leases {
                 && state != BrokerState::Active
                 && cluster.may_stop(broker),
         });
-        if !is_valid || self.is_believed_gone(now, broker, epoch) {
+        if !is_valid || self.is_presumed_exited(now, broker, epoch) {
             return;
         }
-        let until = later(now, self.settings.session_timeout_ms);
+        let until = add_ms(now, self.settings.session_timeout_ms);
         let probation_ms = self.probation_ms();
         let fencings = self.fencings.get(&broker);
         let is_flapping =
             fencings.is_some_and(|it| it.epoch == epoch && it.relapses >= MAX_RELAPSES);
         let lease = self.lease(now, broker, epoch);
         if now >= lease.until {
-            lease.held_since = now;
+            lease.healthy_since = now;
         }
         lease.until = until;
         let proposal = match (state, heartbeat.wants_to_stop) {
             (BrokerState::Fenced, false) if heartbeat.applied.0 >= epoch.0 => {
                 if is_flapping
-                    && now < later(lease.held_since, probation_ms)
+                    && now < add_ms(lease.healthy_since, probation_ms)
                     && !is_needed(cluster, broker)
                 {
                     return;
@@ -270,8 +270,8 @@ impl Leases {
             }
             (BrokerState::Active, true) => LeaseProposal::AnnounceShutdown,
             (BrokerState::ShuttingDown, true) if !cluster.may_stop(broker) => {
-                let since = *lease.leaving_since.get_or_insert(now);
-                if now < later(since, ANNOUNCEMENT_MS) {
+                let since = *lease.shutdown_announced_at.get_or_insert(now);
+                if now < add_ms(since, ANNOUNCEMENT_MS) {
                     return;
                 }
                 LeaseProposal::Shutdown
@@ -288,16 +288,17 @@ impl Leases {
         broker: BrokerId,
         effects: &mut Vec<LeaseEffect>,
     ) {
-        let Some(known) = cluster.broker(broker).filter(|_| self.leads) else {
+        let Some(registered) = cluster.broker(broker).filter(|_| self.is_leader) else {
             return;
         };
-        let epoch = known.epoch;
+        let epoch = registered.epoch;
         let was_reported = |previous: &Report| previous.epoch == epoch;
-        if known.state == BrokerState::Fenced || self.reports.get(&broker).is_some_and(was_reported)
+        if registered.state == BrokerState::Fenced
+            || self.reports.get(&broker).is_some_and(was_reported)
         {
             return;
         }
-        let believed_until = later(now, self.settings.session_timeout_ms / 2);
+        let believed_until = add_ms(now, self.settings.session_timeout_ms / 2);
         let report = Report {
             epoch,
             ignore_until: believed_until,
@@ -307,18 +308,18 @@ impl Leases {
         self.propose(now, broker, LeaseProposal::Fence, effects);
     }
 
-    fn is_believed_gone(&self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> bool {
+    fn is_presumed_exited(&self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> bool {
         let is_it = |report: &Report| report.epoch == epoch && now < report.ignore_until;
         self.reports.get(&broker).is_some_and(is_it)
     }
 
     fn tick(&mut self, now: Timestamp, cluster: &Cluster, effects: &mut Vec<LeaseEffect>) {
-        if !self.leads {
+        if !self.is_leader {
             return;
         }
         self.sync_leases(now, cluster);
         let is_due =
-            |lease: &Lease| now >= later(lease.until, self.grace_ms) && now >= lease.patient_until;
+            |lease: &Lease| now >= add_ms(lease.until, self.grace_ms) && now >= lease.retry_at;
         let due: Vec<BrokerId> = self
             .leases
             .iter()
@@ -334,22 +335,24 @@ impl Leases {
     /// a new epoch, or are fenced and silent. A fenced broker that sends heartbeats keeps its
     /// lease, which records its last proposal.
     fn sync_leases(&mut self, now: Timestamp, cluster: &Cluster) {
-        let serves = |broker: &super::Broker| broker.state != BrokerState::Fenced;
+        let is_unfenced = |broker: &super::Broker| broker.state != BrokerState::Fenced;
         self.leases.retain(|broker, lease| {
-            let known = cluster.broker(*broker);
-            let beats = now < lease.until;
-            known.is_some_and(|known| known.epoch == lease.epoch && (serves(known) || beats))
+            let registered = cluster.broker(*broker);
+            let is_alive = now < lease.until;
+            registered.is_some_and(|registered| {
+                registered.epoch == lease.epoch && (is_unfenced(registered) || is_alive)
+            })
         });
         self.fencings.retain(|broker, it| {
             cluster
                 .broker(*broker)
-                .is_some_and(|known| known.epoch == it.epoch)
+                .is_some_and(|registered| registered.epoch == it.epoch)
         });
         self.reports.retain(|broker, report| {
-            let known = cluster.broker(*broker);
-            known.is_some_and(|known| known.epoch == report.epoch)
+            let registered = cluster.broker(*broker);
+            registered.is_some_and(|registered| registered.epoch == report.epoch)
         });
-        for broker in cluster.brokers().filter(|broker| serves(broker)) {
+        for broker in cluster.brokers().filter(|broker| is_unfenced(broker)) {
             self.lease(now, broker.id, broker.epoch);
         }
     }
@@ -357,11 +360,11 @@ impl Leases {
     fn lease(&mut self, now: Timestamp, broker: BrokerId, epoch: BrokerEpoch) -> &mut Lease {
         let fresh = Lease {
             epoch,
-            until: later(now, self.settings.session_timeout_ms),
-            held_since: now,
+            until: add_ms(now, self.settings.session_timeout_ms),
+            healthy_since: now,
             proposed: None,
-            patient_until: now,
-            leaving_since: None,
+            retry_at: now,
+            shutdown_announced_at: None,
         };
         let lease = self.leases.entry(broker).or_insert(fresh);
         if lease.epoch != epoch {
@@ -380,13 +383,13 @@ impl Leases {
         let Some(lease) = self.leases.get_mut(&broker) else {
             return;
         };
-        if lease.proposed == Some(proposal) && now < lease.patient_until {
+        if lease.proposed == Some(proposal) && now < lease.retry_at {
             return;
         }
         lease.proposed = Some(proposal);
-        lease.patient_until = later(now, self.settings.session_timeout_ms / 2);
+        lease.retry_at = add_ms(now, self.settings.session_timeout_ms / 2);
         if proposal == LeaseProposal::AnnounceShutdown {
-            lease.leaving_since = Some(now);
+            lease.shutdown_announced_at = Some(now);
         }
         let epoch = lease.epoch;
         effects.push(LeaseEffect::Propose(proposal.command(broker, epoch)));
@@ -394,7 +397,7 @@ impl Leases {
         match (proposal, self.fencings.get_mut(&broker)) {
             (LeaseProposal::Unfence, Some(fencings)) => fencings.unfenced_at = Some(now),
             (LeaseProposal::Fence, Some(fencings)) => match fencings.unfenced_at.take() {
-                Some(at) if now < later(at, probation_ms) => fencings.relapses += 1,
+                Some(at) if now < add_ms(at, probation_ms) => fencings.relapses += 1,
                 Some(_) => fencings.relapses = 0,
                 None => {}
             },
@@ -429,6 +432,6 @@ fn is_needed(cluster: &Cluster, broker: BrokerId) -> bool {
     })
 }
 
-fn later(now: Timestamp, ms: u64) -> Timestamp {
+fn add_ms(now: Timestamp, ms: u64) -> Timestamp {
     Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }

@@ -40,15 +40,16 @@ impl Cluster {
         self.check_registration(registration)?;
         let id = registration.id;
         let before = self.broker(id).cloned();
-        let again = before.filter(|known| known.incarnation == registration.incarnation);
-        let epoch = again
+        let same_incarnation =
+            before.filter(|registered| registered.incarnation == registration.incarnation);
+        let epoch = same_incarnation
             .as_ref()
-            .map_or(BrokerEpoch(index.0), |known| known.epoch);
+            .map_or(BrokerEpoch(index.0), |registered| registered.epoch);
         let mut changes = vec![Changed::Broker(id)];
-        if again.is_none() {
+        if same_incarnation.is_none() {
             changes.extend(self.begin_incarnation(registration));
         }
-        let known = self.broker(id);
+        let registered = self.broker(id);
         let broker = Broker {
             id,
             epoch,
@@ -57,8 +58,8 @@ impl Cluster {
             endpoints: registration.endpoints.clone(),
             shards: registration.shards.max(1),
             features: registration.features,
-            state: again.map_or(BrokerState::Fenced, |known| known.state),
-            cordoned: known.is_some_and(|known| known.cordoned),
+            state: same_incarnation.map_or(BrokerState::Fenced, |registered| registered.state),
+            cordoned: registered.is_some_and(|registered| registered.cordoned),
         };
         Arc::make_mut(&mut self.brokers).insert(id, broker);
         let response = CommandResult::Registered(epoch);
@@ -71,7 +72,7 @@ impl Cluster {
     /// leader of partitions that have other replicas.
     fn begin_incarnation(&mut self, registration: &Registration) -> Vec<Changed> {
         let id = registration.id;
-        let was_clean = |known: &Broker| registration.clean_from == Some(known.epoch);
+        let was_clean = |registered: &Broker| registration.clean_from == Some(registered.epoch);
         let is_clean = self.broker(id).is_some_and(was_clean);
         self.clear_replica_faults(|broker, _| broker == id);
         let mut changes = self.leave_in_sync_sets(id);
@@ -83,9 +84,9 @@ impl Cluster {
         let caching = self.topics().filter(|topic| self.caches_writes(topic));
         let caching: BTreeSet<TopicId> = caching.map(|topic| topic.id).collect();
         changes.extend(
-            self.complete_changes(ElectionPolicy::Stay, |log, partition| {
-                let keeps = knows_logs && has_logs && !caching.contains(&log.topic);
-                let is_removed = partition.eligible.contains(&id) && !keeps;
+            self.complete_changes(ElectionPolicy::KeepLeader, |log, partition| {
+                let keeps_eligibility = knows_logs && has_logs && !caching.contains(&log.topic);
+                let is_removed = partition.eligible.contains(&id) && !keeps_eligibility;
                 let has_others = partition.replicas.len() > 1;
                 let was_last = partition.last_leader == Some(id) && has_others;
                 let is_forgotten = was_last && knows_logs && !has_logs;
@@ -131,9 +132,9 @@ impl Cluster {
             );
         }
         match self.broker(*id) {
-            Some(known)
-                if known.incarnation != registration.incarnation
-                    && known.state != BrokerState::Fenced =>
+            Some(registered)
+                if registered.incarnation != registration.incarnation
+                    && registered.state != BrokerState::Fenced =>
             {
                 reject(
                     ErrorCode::DuplicateBrokerRegistration,
@@ -156,15 +157,17 @@ impl Cluster {
         epoch: BrokerEpoch,
     ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
-        if self.is_in(broker, BrokerState::ShuttingDown) {
+        if self.is_in_state(broker, BrokerState::ShuttingDown) {
             return Ok(Applied::done(Vec::new()));
         }
         let mut changes = self.enter_state(broker, BrokerState::Active);
         if !changes.is_empty() {
             // Leaderless partitions may now have a candidate.
-            changes.extend(self.complete_changes(ElectionPolicy::Stay, |_, partition| {
-                partition.leader.is_none().then(|| partition.clone())
-            }));
+            changes.extend(
+                self.complete_changes(ElectionPolicy::KeepLeader, |_, partition| {
+                    partition.leader.is_none().then(|| partition.clone())
+                }),
+            );
         }
         Ok(Applied::done(changes))
     }
@@ -186,7 +189,7 @@ impl Cluster {
         epoch: BrokerEpoch,
     ) -> Result<Applied, Rejection> {
         self.check_broker_epoch(broker, epoch)?;
-        if self.is_in(broker, BrokerState::Fenced) {
+        if self.is_in_state(broker, BrokerState::Fenced) {
             return Ok(Applied::done(Vec::new()));
         }
         let mut changes = self.enter_state(broker, BrokerState::ShuttingDown);
@@ -196,32 +199,39 @@ impl Cluster {
         }
         let active: BTreeSet<BrokerId> = self
             .brokers()
-            .filter(|known| known.state == BrokerState::Active)
-            .map(|known| known.id)
+            .filter(|registered| registered.state == BrokerState::Active)
+            .map(|registered| registered.id)
             .collect();
         // Leave the in-sync sets in which another replica can lead. Elsewhere the broker stays
         // until it is fenced.
-        changes.extend(self.complete_changes(ElectionPolicy::Stay, |_, partition| {
-            let others = without(&partition.in_sync, &[broker]);
-            let is_in = others.len() < partition.in_sync.len();
-            let can_leave = others.iter().any(|other| active.contains(other));
-            (is_in && can_leave).then(|| Partition {
-                in_sync: others,
-                ..partition.clone()
-            })
-        }));
+        changes.extend(
+            self.complete_changes(ElectionPolicy::KeepLeader, |_, partition| {
+                let others = without(&partition.in_sync, &[broker]);
+                let is_in = others.len() < partition.in_sync.len();
+                let can_leave = others.iter().any(|other| active.contains(other));
+                (is_in && can_leave).then(|| Partition {
+                    in_sync: others,
+                    ..partition.clone()
+                })
+            }),
+        );
         Ok(Applied::done(changes))
     }
 
     /// Returns whether a broker no longer leads any partition that another replica could lead.
     #[must_use]
     pub fn may_stop(&self, broker: BrokerId) -> bool {
-        let leads = |partition: &Partition| {
+        let needs_handover = |partition: &Partition| {
             let other = |member: &BrokerId| *member != broker && self.is_active(*member);
             partition.leader == Some(broker) && partition.in_sync.iter().any(other)
         };
         let mut topics = self.topics.values();
-        !topics.any(|topic| topic.partitions.iter().any(|partition| leads(partition)))
+        !topics.any(|topic| {
+            topic
+                .partitions
+                .iter()
+                .any(|partition| needs_handover(partition))
+        })
     }
 
     pub(super) fn cordon(
@@ -229,14 +239,14 @@ impl Cluster {
         broker: BrokerId,
         cordoned: bool,
     ) -> Result<Applied, Rejection> {
-        let Some(known) = Arc::make_mut(&mut self.brokers).get_mut(&broker) else {
+        let Some(registered) = Arc::make_mut(&mut self.brokers).get_mut(&broker) else {
             return reject(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("broker {broker} is not registered"),
             );
         };
-        let changed = known.cordoned != cordoned;
-        known.cordoned = cordoned;
+        let changed = registered.cordoned != cordoned;
+        registered.cordoned = cordoned;
         Ok(Applied::done(match changed {
             true => vec![Changed::Broker(broker)],
             false => Vec::new(),
@@ -244,23 +254,25 @@ impl Cluster {
     }
 
     pub(super) fn unregister(&mut self, broker: BrokerId) -> Result<Applied, Rejection> {
-        let Some(known) = self.broker(broker) else {
+        let Some(registered) = self.broker(broker) else {
             return reject(
                 ErrorCode::BrokerIdNotRegistered,
                 format!("broker {broker} is not registered"),
             );
         };
-        if known.state != BrokerState::Fenced {
+        if registered.state != BrokerState::Fenced {
             return reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} is running: stop it first"),
             );
         }
-        let held = self.replicas_of(broker);
-        if held > 0 {
+        let replicas = self.replicas_of(broker);
+        if replicas > 0 {
             return reject(
                 ErrorCode::InvalidRequest,
-                format!("broker {broker} is a replica of {held} partitions: reassign them first"),
+                format!(
+                    "broker {broker} is a replica of {replicas} partitions: reassign them first"
+                ),
             );
         }
         Arc::make_mut(&mut self.brokers).remove(&broker);
@@ -271,8 +283,8 @@ impl Cluster {
     #[must_use]
     pub fn replicas_of(&self, broker: BrokerId) -> usize {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
-        let held = partitions.filter(|partition| partition.replicas.contains(&broker));
-        held.count()
+        let hosted = partitions.filter(|partition| partition.replicas.contains(&broker));
+        hosted.count()
     }
 
     pub(super) fn allocate_producer_ids(
@@ -309,10 +321,10 @@ impl Cluster {
     /// `FEATURE_UPDATE_FAILED` if a broker does not support the level or it is below the current
     /// one.
     pub fn check_feature_level(&self, level: u16) -> Result<(), Rejection> {
-        let cannot = self
+        let incompatible = self
             .brokers()
             .find(|broker| !broker.features.contains(level));
-        if let Some(broker) = cannot {
+        if let Some(broker) = incompatible {
             return reject(
                 ErrorCode::FeatureUpdateFailed,
                 format!(
@@ -333,24 +345,24 @@ impl Cluster {
         }
     }
 
-    fn is_in(&self, broker: BrokerId, state: BrokerState) -> bool {
+    fn is_in_state(&self, broker: BrokerId, state: BrokerState) -> bool {
         self.broker(broker)
-            .is_some_and(|known| known.state == state)
+            .is_some_and(|registered| registered.state == state)
     }
 
     fn enter_state(&mut self, broker: BrokerId, state: BrokerState) -> Vec<Changed> {
-        let known = Arc::make_mut(&mut self.brokers).get_mut(&broker);
-        let known = known.expect("the broker epoch was checked");
-        if known.state == state {
+        let registered = Arc::make_mut(&mut self.brokers).get_mut(&broker);
+        let registered = registered.expect("the broker epoch was checked");
+        if registered.state == state {
             return Vec::new();
         }
-        known.state = state;
+        registered.state = state;
         vec![Changed::Broker(broker)]
     }
 
     /// Removes an inactive broker from all in-sync sets and leaderships.
     fn leave_in_sync_sets(&mut self, broker: BrokerId) -> Vec<Changed> {
-        self.complete_changes(ElectionPolicy::Stay, |_, partition| {
+        self.complete_changes(ElectionPolicy::KeepLeader, |_, partition| {
             let is_in = partition.in_sync.contains(&broker);
             is_in.then(|| Partition {
                 in_sync: without(&partition.in_sync, &[broker]),

@@ -55,20 +55,29 @@ impl Cluster {
     /// Checks that there is room for one more topic.
     pub(super) fn check_topic_count(&self) -> Result<(), Rejection> {
         let count = self.topics.len() as u64 + 1;
-        let what = "topics in the cluster";
-        self.check_limit(count, what, |it| it.topics, ErrorCode::PolicyViolation)
+        let limit_name = "topics in the cluster";
+        self.check_limit(
+            count,
+            limit_name,
+            |it| it.topics,
+            ErrorCode::PolicyViolation,
+        )
     }
 
-    /// Checks that a topic with `present` partitions can get `more`.
-    pub(super) fn check_room(&self, more: u32, present: u32) -> Result<(), Rejection> {
+    /// Checks that a topic with `present` partitions can get `additional`.
+    pub(super) fn check_partition_count(
+        &self,
+        additional: u32,
+        present: u32,
+    ) -> Result<(), Rejection> {
         let code = ErrorCode::InvalidPartitions;
-        if more == 0 {
+        if additional == 0 {
             return reject(code, "the number of new partitions must be at least 1");
         }
-        let in_topic = u64::from(present) + u64::from(more);
-        let what = "partitions in one topic";
-        self.check_limit(in_topic, what, |it| it.partitions_per_topic, code)?;
-        let in_all = u64::from(self.partitions) + u64::from(more);
+        let in_topic = u64::from(present) + u64::from(additional);
+        let limit_name = "partitions in one topic";
+        self.check_limit(in_topic, limit_name, |it| it.partitions_per_topic, code)?;
+        let in_all = u64::from(self.partitions) + u64::from(additional);
         self.check_limit(
             in_all,
             "partitions in the cluster",
@@ -79,8 +88,13 @@ impl Cluster {
 
     /// Checks the length of a setting's name or value.
     fn check_setting_len(&self, text: &str) -> Result<(), Rejection> {
-        let (len, what) = (text.len() as u64, "bytes in one setting");
-        self.check_limit(len, what, |it| it.setting_len, ErrorCode::InvalidConfig)
+        let (len, limit_name) = (text.len() as u64, "bytes in one setting");
+        self.check_limit(
+            len,
+            limit_name,
+            |it| it.setting_len,
+            ErrorCode::InvalidConfig,
+        )
     }
 
     /// Checks that `next` is sorted and stays within the limits when it replaces `present`.
@@ -104,14 +118,19 @@ impl Cluster {
         if growth == 0 {
             return Ok(());
         }
-        let (len, what) = (self.counts.settings_len() + growth, "bytes in all settings");
-        self.check_limit(len, what, |it| it.settings_len, ErrorCode::PolicyViolation)
+        let (len, limit_name) = (self.counts.settings_len() + growth, "bytes in all settings");
+        self.check_limit(
+            len,
+            limit_name,
+            |it| it.settings_len,
+            ErrorCode::PolicyViolation,
+        )
     }
 
     fn check_limit(
         &self,
         count: u64,
-        what: &str,
+        limit_name: &str,
         limit_of: fn(Limits) -> u64,
         code: ErrorCode,
     ) -> Result<(), Rejection> {
@@ -125,10 +144,10 @@ impl Cluster {
         }
         let message = match count <= large {
             true => format!(
-                "{count} {what} exceed the limit of {limit} at feature level {level}: once every broker runs this version, \
+                "{count} {limit_name} exceed the limit of {limit} at feature level {level}: once every broker runs this version, \
                 `kafka-features upgrade --feature millrace.version={LARGE_METADATA}` raises it to {large}"
             ),
-            false => format!("{count} {what} exceed the limit of {large}"),
+            false => format!("{count} {limit_name} exceed the limit of {large}"),
         };
         reject(code, message)
     }

@@ -328,8 +328,8 @@ impl Cluster {
     /// Returns the topics whose names sort after `name`, ordered by name.
     pub fn topics_after<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a ClusterTopic> {
         let names = self.names.by_name.iter_from(name);
-        let later = names.skip_while(move |(first, _)| *first == name);
-        later.map(|(_, it)| &*self.topics[&it.id])
+        let following = names.skip_while(move |(first, _)| *first == name);
+        following.map(|(_, it)| &*self.topics[&it.id])
     }
 
     /// Returns the names, IDs and partition counts of all topics.
@@ -346,7 +346,7 @@ impl Cluster {
 
     /// Returns the topic with this name.
     #[must_use]
-    pub fn topic_named(&self, name: &str) -> Option<&ClusterTopic> {
+    pub fn topic_by_name(&self, name: &str) -> Option<&ClusterTopic> {
         self.topic(self.names.by_name.get(name)?.id)
     }
 
@@ -425,14 +425,14 @@ impl Cluster {
     fn setting<'a>(&'a self, topic: &'a ClusterTopic, name: &str) -> Option<&'a str> {
         let dynamic = self.named_configs(&NamedOwner::all_brokers());
         let defaults = self.configs(ConfigOwner::AllBrokers);
-        let found = |overrides: &'a [Override]| {
+        let find_value = |overrides: &'a [Override]| {
             let mut entries = overrides.iter();
             let entry = entries.find(|entry| entry.name == name);
             entry.map(|entry| entry.value.as_str())
         };
-        found(&topic.overrides)
-            .or_else(|| found(dynamic))
-            .or_else(|| found(defaults))
+        find_value(&topic.overrides)
+            .or_else(|| find_value(dynamic))
+            .or_else(|| find_value(defaults))
     }
 }
 

@@ -92,7 +92,7 @@ pub enum PartitionFault {
     NoReplica(BrokerId),
     /// A broker appears twice in a list, or in two mutually exclusive lists.
     #[error("broker {0} is listed twice")]
-    Twice(BrokerId),
+    Duplicate(BrokerId),
     /// The leader is not in sync.
     #[error("leader {0} is not in sync")]
     Leader(BrokerId),
@@ -132,7 +132,7 @@ impl Partition {
             (&self.adding, &self.removing),
         ] {
             if let Some(broker) = list.iter().find(|broker| other.contains(broker)) {
-                return Err(PartitionFault::Twice(*broker));
+                return Err(PartitionFault::Duplicate(*broker));
             }
         }
         match self.leader {
@@ -146,20 +146,20 @@ impl Partition {
 pub(super) fn once(list: &[BrokerId]) -> Result<(), PartitionFault> {
     for (at, broker) in list.iter().enumerate() {
         if list[..at].contains(broker) {
-            return Err(PartitionFault::Twice(*broker));
+            return Err(PartitionFault::Duplicate(*broker));
         }
     }
     Ok(())
 }
 
-/// Returns the brokers of `list` that are not in `these`.
-pub(super) fn without(list: &[BrokerId], these: &[BrokerId]) -> Vec<BrokerId> {
-    let kept = list.iter().filter(|broker| !these.contains(broker));
-    kept.copied().collect()
+/// Returns the brokers of `list` that are not in `excluded`.
+pub(super) fn without(list: &[BrokerId], excluded: &[BrokerId]) -> Vec<BrokerId> {
+    let retained = list.iter().filter(|broker| !excluded.contains(broker));
+    retained.copied().collect()
 }
 
-/// Returns the brokers of `list` that are also in `these`.
-pub(super) fn among(list: &[BrokerId], these: &[BrokerId]) -> Vec<BrokerId> {
-    let kept = list.iter().filter(|broker| these.contains(broker));
-    kept.copied().collect()
+/// Returns the brokers of `list` that are also in `other`.
+pub(super) fn intersection(list: &[BrokerId], other: &[BrokerId]) -> Vec<BrokerId> {
+    let common = list.iter().filter(|broker| other.contains(broker));
+    common.copied().collect()
 }

@@ -134,7 +134,7 @@ pub enum PeerCodecError {
     Version(u16),
     /// The archive fails validation.
     #[error("damaged controller message: {0}")]
-    Damaged(String),
+    Corrupt(String),
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -205,7 +205,13 @@ impl PeerRequest {
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let body = match self.clone() {
-            Self::MetadataChange { change, again } => RequestBody::MetadataChange { change, again },
+            Self::MetadataChange {
+                change,
+                again: is_retry,
+            } => RequestBody::MetadataChange {
+                change,
+                again: is_retry,
+            },
             Self::Heartbeat(Heartbeat {
                 broker,
                 epoch,
@@ -235,7 +241,13 @@ impl PeerRequest {
         let body = decode(REQUEST_MAGIC, VERSION, bytes)?;
         let body = rkyv::from_bytes::<RequestBody, rancor::Error>(&body)?;
         Ok(match body {
-            RequestBody::MetadataChange { change, again } => Self::MetadataChange { change, again },
+            RequestBody::MetadataChange {
+                change,
+                again: is_retry,
+            } => Self::MetadataChange {
+                change,
+                again: is_retry,
+            },
             RequestBody::Heartbeat {
                 broker,
                 epoch,
@@ -368,7 +380,7 @@ impl From<PrefixError> for PeerCodecError {
 
 impl From<rancor::Error> for PeerCodecError {
     fn from(error: rancor::Error) -> Self {
-        Self::Damaged(error.to_string())
+        Self::Corrupt(error.to_string())
     }
 }
 
@@ -422,7 +434,7 @@ mod tests {
     }
 
     fn summary() -> MetadataSummary {
-        let founding_id = FoundingId::by(IncarnationId([5; 16]));
+        let founding_id = FoundingId::from_incarnation(IncarnationId([5; 16]));
         let claim = FoundingClaim {
             founding: Some(founding_id),
             is_committed: true,
@@ -512,20 +524,20 @@ mod tests {
         let responses = responses().into_iter().map(|it| it.to_bytes());
         for bytes in requests.chain(responses) {
             for _ in 0..2_000 {
-                let mut hostile = bytes.clone();
+                let mut mutated = bytes.clone();
                 for _ in 0..random.usize(1..4) {
-                    let at = random.usize(8..hostile.len());
-                    hostile[at] = random.u8(..);
+                    let at = random.usize(8..mutated.len());
+                    mutated[at] = random.u8(..);
                 }
-                hostile.truncate(random.usize(0..=hostile.len()));
-                let _ = PeerRequest::from_bytes(&hostile);
-                let _ = PeerResponse::from_bytes(&hostile);
+                mutated.truncate(random.usize(0..=mutated.len()));
+                let _ = PeerRequest::from_bytes(&mutated);
+                let _ = PeerResponse::from_bytes(&mutated);
             }
         }
-        let mut later = requests_of_a_later_version();
-        later[4] = 2;
+        let mut newer = requests_of_a_later_version();
+        newer[4] = 2;
         assert_eq!(
-            PeerRequest::from_bytes(&later),
+            PeerRequest::from_bytes(&newer),
             Err(PeerCodecError::Version(2))
         );
     }

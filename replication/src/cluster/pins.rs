@@ -17,7 +17,7 @@ impl NamedOwner {
         self.kind == NamedKind::Broker && self.name.starts_with(PREFIX)
     }
 
-    fn of_pin(topic: TopicId) -> Self {
+    fn for_pin(topic: TopicId) -> Self {
         Self {
             kind: NamedKind::Broker,
             name: format!("{PREFIX}{:02x}", topic.0[0]),
@@ -30,7 +30,7 @@ impl Command {
     #[must_use]
     pub fn pin(topic: TopicId, is_pinned: bool) -> Self {
         Self::AlterNamedConfigs {
-            owner: NamedOwner::of_pin(topic),
+            owner: NamedOwner::for_pin(topic),
             changes: vec![ConfigChange {
                 name: topic.to_string(),
                 value: is_pinned.then(String::new),
@@ -44,7 +44,7 @@ impl Cluster {
     #[must_use]
     pub fn is_pinned(&self, topic: TopicId) -> bool {
         let (pins, name) = (
-            self.named_configs(&NamedOwner::of_pin(topic)),
+            self.named_configs(&NamedOwner::for_pin(topic)),
             topic.to_string(),
         );
         pins.iter().any(|pin| pin.name == name)

@@ -33,15 +33,15 @@ pub(super) struct Load {
     pub(super) leaders: u64,
     pub(super) replicas: u64,
     /// The counts for the topic being placed.
-    own_leaders: ShardCounts,
-    own_replicas: ShardCounts,
+    topic_leaders: ShardCounts,
+    topic_replicas: ShardCounts,
 }
 
 impl Load {
     /// Returns the key by which the preferred leader of `log` is chosen.
     fn leader_rank(&self, log: LogId) -> ((u64, u64), u64) {
         (
-            self.own_leaders.rank(log),
+            self.topic_leaders.rank(log),
             self.leaders * SCALE / self.shards,
         )
     }
@@ -49,7 +49,7 @@ impl Load {
     /// Returns the key by which the replicas of `log` are chosen.
     fn replica_rank(&self, log: LogId) -> ((u64, u64), u64) {
         (
-            self.own_replicas.rank(log),
+            self.topic_replicas.rank(log),
             self.replicas * SCALE / self.shards,
         )
     }
@@ -99,7 +99,7 @@ impl Cluster {
         loads.rotate_left(start);
         let mut present = 0;
         for (log, partition) in self.topic(topic).into_iter().flat_map(|it| it.logs()) {
-            count_present(&mut loads, log, &partition.target());
+            count_existing(&mut loads, log, &partition.target());
             present += 1;
         }
         let may_use_ranges = present == 0
@@ -111,11 +111,13 @@ impl Cluster {
             let partition = PartitionId(present + index);
             // Rotate, so that equally loaded brokers take turns.
             loads.rotate_left(1);
-            place_one(&mut loads, LogId { topic, partition }, replication, &[])
+            place_partition(&mut loads, LogId { topic, partition }, replication, &[])
         };
         let placed = (0..count).map(place).collect();
         let limit = u64::from(count) / total_shards(&loads) + 1;
-        let is_uneven = loads.iter().any(|load| load.own_leaders.busiest() > limit);
+        let is_uneven = loads
+            .iter()
+            .any(|load| load.topic_leaders.max_count() > limit);
         Ok(match initial.filter(|_| is_uneven) {
             Some(mut loads) => place_in_ranges(&mut loads, topic, count, replication),
             None => placed,
@@ -126,7 +128,7 @@ impl Cluster {
     pub(super) fn loads(&self) -> Vec<Load> {
         let candidates = || {
             self.brokers()
-                .filter(|broker| self.takes_replicas(broker.id))
+                .filter(|broker| self.accepts_replicas(broker.id))
         };
         let is_well = |id| self.is_active(id) && self.disk_fault(id).is_none();
         // A broker with a disk fault comes last, like one that is down, unless no broker is better off.
@@ -138,10 +140,10 @@ impl Cluster {
                 shards: u64::from(broker.shards.max(1)),
                 is_active: is_well(broker.id) || !any_is_well && self.is_active(broker.id),
                 is_nearly_full: false,
-                own_leaders: ShardCounts::new(broker),
-                own_replicas: ShardCounts::new(broker),
-                leaders: self.counts.share(broker.id).leaders,
-                replicas: self.counts.share(broker.id).replicas,
+                topic_leaders: ShardCounts::new(broker),
+                topic_replicas: ShardCounts::new(broker),
+                leaders: self.counts.target_load(broker.id).leaders,
+                replicas: self.counts.target_load(broker.id).replicas,
             })
             .collect()
     }
@@ -173,38 +175,38 @@ fn place_in_ranges(
         let leader = |index: usize| [cores[index * cores.len() / round.len()]];
         // Count the leaders first, so that followers go to the remaining shards.
         for (index, log) in round.iter().enumerate() {
-            count_present(loads, *log, &leader(index));
+            count_existing(loads, *log, &leader(index));
         }
         for (index, log) in round.iter().enumerate() {
             loads.rotate_left(1);
-            placed.push(place_one(loads, *log, replication, &leader(index)));
+            placed.push(place_partition(loads, *log, replication, &leader(index)));
         }
     }
     placed
 }
 
 /// Counts an existing partition of the topic being placed.
-fn count_present(loads: &mut [Load], log: LogId, replicas: &[BrokerId]) {
+fn count_existing(loads: &mut [Load], log: LogId, replicas: &[BrokerId]) {
     for load in loads.iter_mut().filter(|it| replicas.contains(&it.broker)) {
-        load.own_replicas.add(log);
+        load.topic_replicas.add(log);
         if replicas[0] == load.broker {
-            load.own_leaders.add(log);
+            load.topic_leaders.add(log);
         }
     }
 }
 
-/// Chooses an active broker on which `reserve` succeeds to hold a replica in addition to `staying`,
+/// Chooses an active broker on which `reserve` succeeds to hold a replica in addition to `remaining`,
 /// and counts that replica in `loads`.
 pub(super) fn replacement(
     loads: &mut [Load],
-    staying: &[BrokerId],
+    remaining: &[BrokerId],
     mut reserve: impl FnMut(BrokerId) -> bool,
 ) -> Option<BrokerId> {
-    let (held, mut free): (Vec<_>, Vec<_>) = loads
+    let (assigned, mut free): (Vec<_>, Vec<_>) = loads
         .iter_mut()
-        .partition(|it| staying.contains(&it.broker));
+        .partition(|it| remaining.contains(&it.broker));
     free.sort_by_cached_key(|load| {
-        let shared = held
+        let shared = assigned
             .iter()
             .filter(|it| it.rack.is_some() && it.rack == load.rack);
         (shared.count(), load.replicas * SCALE / load.shards)
@@ -218,7 +220,7 @@ pub(super) fn replacement(
 
 /// Counts a preferred leadership of `from` for `to` instead, if `to` then still has fewer per core
 /// than `from` had. Returns whether it did.
-pub(super) fn pass_leadership(loads: &mut [Load], from: BrokerId, to: BrokerId) -> bool {
+pub(super) fn transfer_leadership(loads: &mut [Load], from: BrokerId, to: BrokerId) -> bool {
     let find = |broker| loads.iter().position(|load| load.broker == broker);
     let (Some(from), Some(to)) = (find(from), find(to)) else {
         return false;
@@ -231,7 +233,7 @@ pub(super) fn pass_leadership(loads: &mut [Load], from: BrokerId, to: BrokerId) 
 }
 
 /// Extends `present` to `replication` replicas for one partition.
-fn place_one(
+fn place_partition(
     loads: &mut [Load],
     log: LogId,
     replication: usize,
@@ -266,7 +268,7 @@ fn place_one(
             break;
         };
         best.replicas += 1;
-        best.own_replicas.add(log);
+        best.topic_replicas.add(log);
         chosen.push(best.broker);
     }
     if present.is_empty() {
@@ -282,13 +284,13 @@ fn put_leader_first(loads: &mut [Load], log: LogId, chosen: &mut [BrokerId]) {
         let load = loads.iter().find(|load| load.broker == broker)?;
         Some(load.leader_rank(log))
     };
-    let places = 0..chosen.len();
-    let Some(first) = places.min_by_key(|place| load_of(chosen[*place])) else {
+    let indexes = 0..chosen.len();
+    let Some(first) = indexes.min_by_key(|index| load_of(chosen[*index])) else {
         return;
     };
     chosen[..=first].rotate_right(1);
     if let Some(load) = loads.iter_mut().find(|load| load.broker == chosen[0]) {
         load.leaders += 1;
-        load.own_leaders.add(log);
+        load.topic_leaders.add(log);
     }
 }

@@ -143,7 +143,7 @@ impl Cluster {
             } => {
                 self.check_name(&name, internal)?;
                 self.check_topic_count()?;
-                self.check_room(partitions, 0)?;
+                self.check_partition_count(partitions, 0)?;
                 let assignments = self.place_avoiding(id, partitions, replication, nearly_full)?;
                 self.plan_topic(name, id, assignments, overrides)
             }
@@ -155,13 +155,13 @@ impl Cluster {
             } => {
                 self.check_name(&name, false)?;
                 self.check_topic_count()?;
-                self.check_room(count_of(&assignments)?, 0)?;
+                self.check_partition_count(count_of(&assignments)?, 0)?;
                 self.check_directories(assignments.iter().flatten())?;
                 self.plan_topic(name, id, assignments, overrides)
             }
             ClusterRequest::DeleteTopic { name } => {
                 reject_internal(&name)?;
-                let id = self.named(&name)?.id;
+                let id = self.require_topic(&name)?.id;
                 Ok(Command::DeleteTopic { id })
             }
             ClusterRequest::CreatePartitions {
@@ -170,14 +170,16 @@ impl Cluster {
                 assignments,
             } => self.plan_partitions(&name, total, assignments, nearly_full),
             ClusterRequest::AlterTopicConfigs { name, changes } => {
-                let topic = self.named(&name)?;
-                self.merged(&topic.overrides, changes.clone())?;
+                let topic = self.require_topic(&name)?;
+                self.merged_overrides(&topic.overrides, changes.clone())?;
                 let changes = canonical_changes(changes)?;
                 topic.reject_mirrored_settings(&changes)?;
                 let owner = ConfigOwner::Topic(topic.id);
                 Ok(Command::AlterConfigs { owner, changes })
             }
-            ClusterRequest::AlterNamedConfigs { owner, changes } => self.plan_named(owner, changes),
+            ClusterRequest::AlterNamedConfigs { owner, changes } => {
+                self.plan_named_configs(owner, changes)
+            }
             ClusterRequest::AlterAcls { remove, add } => {
                 self.plan_access(Command::AlterAcls { remove, add })
             }
@@ -235,13 +237,13 @@ impl Cluster {
         if !internal && let Err(error) = TopicName::parse(name) {
             return reject(ErrorCode::InvalidTopicException, error.to_string());
         }
-        if self.topic_named(name).is_some() {
+        if self.topic_by_name(name).is_some() {
             return reject(
                 ErrorCode::TopicAlreadyExists,
                 format!("topic `{name}` exists"),
             );
         }
-        match self.counts.colliding(name) {
+        match self.counts.colliding_name(name) {
             Some(other) if !internal => reject(
                 ErrorCode::InvalidTopicException,
                 format!(
@@ -260,7 +262,7 @@ impl Cluster {
         nearly_full: &BTreeSet<BrokerId>,
     ) -> Result<Command, Rejection> {
         reject_internal(name)?;
-        let topic = self.named(name)?;
+        let topic = self.require_topic(name)?;
         topic.reject_read_only()?;
         let present = topic.partition_count();
         if total <= present {
@@ -271,14 +273,14 @@ impl Cluster {
                 ),
             );
         }
-        let more = total - present;
-        self.check_room(more, present)?;
+        let additional = total - present;
+        self.check_partition_count(additional, present)?;
         let assignments = match assignments {
-            Some(chosen) if chosen.len() as u64 != u64::from(more) => {
+            Some(chosen) if chosen.len() as u64 != u64::from(additional) => {
                 return reject(
                     ErrorCode::InvalidReplicaAssignment,
                     format!(
-                        "replicas are assigned for {} partitions, but {more} are being added",
+                        "replicas are assigned for {} partitions, but {additional} are being added",
                         chosen.len()
                     ),
                 );
@@ -292,7 +294,7 @@ impl Cluster {
                     .partitions
                     .first()
                     .map_or(1, |first| first.target().len());
-                self.place_avoiding(topic.id, more, replication, nearly_full)?
+                self.place_avoiding(topic.id, additional, replication, nearly_full)?
             }
         };
         Ok(Command::CreatePartitions {
@@ -302,14 +304,14 @@ impl Cluster {
         })
     }
 
-    fn named(&self, name: &str) -> Result<&ClusterTopic, Rejection> {
-        let none = || {
+    fn require_topic(&self, name: &str) -> Result<&ClusterTopic, Rejection> {
+        let unknown_topic = || {
             Rejection::new(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("there is no topic `{name}`"),
             )
         };
-        self.topic_named(name).ok_or_else(none)
+        self.topic_by_name(name).ok_or_else(unknown_topic)
     }
 
     fn plan_topic(
@@ -321,7 +323,7 @@ impl Cluster {
     ) -> Result<Command, Rejection> {
         let set = overrides.into_iter();
         let set = set.map(|(name, value)| (name, Some(value)));
-        let overrides = self.merged(&[], set.collect())?;
+        let overrides = self.merged_overrides(&[], set.collect())?;
         self.check_delays(&overrides)?;
         Ok(Command::CreateTopic(NewTopic {
             name,
@@ -332,7 +334,7 @@ impl Cluster {
     }
 
     /// Returns a topic's overrides after `changes`, checked for validity and limits.
-    fn merged(
+    fn merged_overrides(
         &self,
         present: &[Override],
         changes: Vec<(String, Option<String>)>,
@@ -394,19 +396,19 @@ mod tests {
     fn a_dry_run_validates_without_applying() {
         let mut state = cluster();
         let before = state.clone();
-        let rehearsed = |state: &Cluster, request| {
+        let dry_run = |state: &Cluster, request| {
             let rejected = state.dry_run(request);
             rejected.map_err(|rejection| rejection.code)
         };
         let unknown = Err(ErrorCode::InvalidReplicaAssignment);
-        assert_eq!(rehearsed(&state, assigned("t", &[9])), unknown);
-        assert_eq!(rehearsed(&state, assigned("t", &[1, 1])), unknown);
-        assert_eq!(rehearsed(&state, assigned("t", &[1])), Ok(()));
+        assert_eq!(dry_run(&state, assigned("t", &[9])), unknown);
+        assert_eq!(dry_run(&state, assigned("t", &[1, 1])), unknown);
+        assert_eq!(dry_run(&state, assigned("t", &[1])), Ok(()));
         assert_eq!(state, before);
         let command = state.plan(assigned("t", &[1])).unwrap();
         state.apply(state.applied().next(), &command).unwrap();
         let exists = Err(ErrorCode::TopicAlreadyExists);
-        assert_eq!(rehearsed(&state, assigned("t", &[1])), exists);
+        assert_eq!(dry_run(&state, assigned("t", &[1])), exists);
     }
 
     #[test]

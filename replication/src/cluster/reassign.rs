@@ -7,7 +7,7 @@
 use millrace_model::{BrokerId, ErrorCode, LogId};
 
 use super::elect::ElectionPolicy;
-use super::partition::{among, without};
+use super::partition::{intersection, without};
 use super::{Applied, Cluster, Partition, reject};
 use crate::metadata::Rejection;
 
@@ -27,24 +27,27 @@ impl Cluster {
             Some(target) => {
                 self.check_replicas(target)?;
                 self.check_cordons(&partition, target)?;
-                towards(&partition, target)
+                start_reassignment(&partition, target)
             }
-            None if partition.is_reassigning() => back(&partition),
+            None if partition.is_reassigning() => cancel_reassignment(&partition),
             None => {
                 return reject(
                     ErrorCode::NoReassignmentInProgress,
-                    format!("no reassignment of {} is in progress", self.title(log)),
+                    format!(
+                        "no reassignment of {} is in progress",
+                        self.display_name(log)
+                    ),
                 );
             }
         };
         // A newly added replica must not count as in sync from an earlier assignment.
-        let remaining = among(&next.in_sync, &next.replicas);
+        let remaining = intersection(&next.in_sync, &next.replicas);
         if remaining.is_empty() && !partition.in_sync.is_empty() {
             return reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(
                     "none of the remaining replicas of {} would be in sync",
-                    self.title(log)
+                    self.display_name(log)
                 ),
             );
         }
@@ -52,13 +55,13 @@ impl Cluster {
             in_sync: remaining,
             ..next
         };
-        let changed = self.complete_change(log, next, ElectionPolicy::Stay);
+        let changed = self.complete_change(log, next, ElectionPolicy::KeepLeader);
         Ok(Applied::done(changed.into_iter().collect()))
     }
 
     /// Returns a partition's display name.
     #[must_use]
-    pub fn title(&self, log: LogId) -> String {
+    pub fn display_name(&self, log: LogId) -> String {
         match self.topic(log.topic) {
             Some(topic) => format!("{}-{}", topic.name, log.partition),
             None => log.to_string(),
@@ -79,7 +82,7 @@ impl Cluster {
 }
 
 /// Returns the partition with a reassignment to `target` started.
-fn towards(partition: &Partition, target: &[BrokerId]) -> Partition {
+fn start_reassignment(partition: &Partition, target: &[BrokerId]) -> Partition {
     let origin = without(&partition.replicas, &partition.adding);
     let removing = without(&origin, target);
     let mut replicas = target.to_vec();
@@ -90,24 +93,24 @@ fn towards(partition: &Partition, target: &[BrokerId]) -> Partition {
         replicas,
         ..partition.clone()
     };
-    keep_to_replicas(next)
+    restrict_to_replicas(next)
 }
 
 /// Returns the partition with its reassignment cancelled.
-fn back(partition: &Partition) -> Partition {
+fn cancel_reassignment(partition: &Partition) -> Partition {
     let next = Partition {
         replicas: without(&partition.replicas, &partition.adding),
         adding: Vec::new(),
         removing: Vec::new(),
         ..partition.clone()
     };
-    keep_to_replicas(next)
+    restrict_to_replicas(next)
 }
 
-fn keep_to_replicas(next: Partition) -> Partition {
+fn restrict_to_replicas(next: Partition) -> Partition {
     Partition {
-        in_sync: among(&next.in_sync, &next.replicas),
-        eligible: among(&next.eligible, &next.replicas),
+        in_sync: intersection(&next.in_sync, &next.replicas),
+        eligible: intersection(&next.eligible, &next.replicas),
         ..next
     }
 }

@@ -134,7 +134,7 @@ impl Cluster {
         if fault == Some(ReplicaFault::Lost) && next.replicas.len() > 1 {
             next.last_leader = next.last_leader.filter(|last| *last != broker);
         }
-        self.complete_change(log, next, ElectionPolicy::Stay)
+        self.complete_change(log, next, ElectionPolicy::KeepLeader)
     }
 
     /// Returns whether a replica may have lost acknowledged records with its directory.
@@ -159,14 +159,14 @@ impl Cluster {
         }
     }
 
-    /// Returns a change for each broker whose replicas have other faults in `later`.
-    pub(super) fn replica_fault_changes(&self, later: &Self) -> Vec<Changed> {
+    /// Returns a change for each broker whose replicas have other faults in `newer`.
+    pub(super) fn replica_fault_changes(&self, newer: &Self) -> Vec<Changed> {
         let differs = |broker: &BrokerId| {
-            let [before, after] = [self, later]
+            let [before, after] = [self, newer]
                 .map(|it| it.replica_faults.iter().filter(|((id, _), _)| id == broker));
             before.ne(after)
         };
-        let brokers = later.brokers().map(|it| it.id).filter(differs);
+        let brokers = newer.brokers().map(|it| it.id).filter(differs);
         brokers.map(|it| Changed::BrokerConfigs(Some(it))).collect()
     }
 }

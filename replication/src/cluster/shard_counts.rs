@@ -31,11 +31,11 @@ impl ShardCounts {
 
     /// Returns the count on the shard of `log`, and the scaled count per core.
     pub(super) fn rank(&self, log: LogId) -> (u64, u64) {
-        (self.beside(log), self.per_core())
+        (self.count_on_shard(log), self.per_core())
     }
 
     /// Returns the highest count of any shard.
-    pub(super) fn busiest(&self) -> u64 {
+    pub(super) fn max_count(&self) -> u64 {
         self.counts.iter().copied().max().unwrap_or(0)
     }
 
@@ -45,7 +45,7 @@ impl ShardCounts {
         self.total -= 1;
     }
 
-    pub(super) fn beside(&self, log: LogId) -> u64 {
+    pub(super) fn count_on_shard(&self, log: LogId) -> u64 {
         self.counts[self.shard_of(log)]
     }
 

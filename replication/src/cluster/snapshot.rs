@@ -35,19 +35,19 @@ const MAGIC: [u8; 4] = *b"MRCS";
 const VERSION: u16 = 6;
 
 /// The version at feature level [`QUEUES`].
-const UNTIERED: u16 = 5;
+const UNTIERED_VERSION: u16 = 5;
 
 /// The version at feature level [`LARGE_METADATA`].
 const LARGE: u16 = 4;
 
 /// The version for a state within the limits that apply below [`LARGE_METADATA`].
-const SMALL: u16 = 3;
+const SMALL_VERSION: u16 = 3;
 
 /// The version without users, ACLs and quotas.
-const OPEN: u16 = 2;
+const NO_ACCESS_CONTROL_VERSION: u16 = 2;
 
 /// The version that also lacks the settings of named resources.
-const UNNAMED: u16 = 1;
+const NO_NAMED_CONFIGS_VERSION: u16 = 1;
 
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Image {
@@ -121,7 +121,7 @@ pub enum ClusterSnapshotError {
     Version(u16),
     /// The snapshot fails validation.
     #[error("damaged cluster snapshot: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// A partition's state is invalid.
     #[error("damaged cluster snapshot: a partition of `{topic}`: {fault}")]
     Partition {
@@ -163,22 +163,25 @@ impl Cluster {
         let access = access.or_else(|| is_large.then(AccessImage::default));
         if self.named_configs.is_empty() && access.is_none() {
             let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
-            return encode(MAGIC, UNNAMED, &body);
+            return encode(MAGIC, NO_NAMED_CONFIGS_VERSION, &body);
         }
-        let named = self.named_configs.iter();
-        let named = named.map(|(owner, overrides)| NamedConfigs {
+        let named_configs = self.named_configs.iter();
+        let named_configs = named_configs.map(|(owner, overrides)| NamedConfigs {
             owner: owner.clone(),
             overrides: overrides.clone(),
         });
-        let rest = NamedImage {
-            named: named.collect(),
+        let inner = NamedImage {
+            named: named_configs.collect(),
             rest: image,
         };
         let Some(access) = access else {
-            let body = rkyv::to_bytes::<rancor::Error>(&rest).expect("memory is the only limit");
-            return encode(MAGIC, OPEN, &body);
+            let body = rkyv::to_bytes::<rancor::Error>(&inner).expect("memory is the only limit");
+            return encode(MAGIC, NO_ACCESS_CONTROL_VERSION, &body);
         };
-        let image = GuardedImage { access, rest };
+        let image = GuardedImage {
+            access,
+            rest: inner,
+        };
         if self.feature_level >= QUEUES {
             let image = QueuesImage {
                 companions: self
@@ -189,10 +192,10 @@ impl Cluster {
                 tokens: self.tokens().map(|it| DelegationToken::clone(it)).collect(),
                 rest: image,
             };
-            return self.encode_from_queues(image);
+            return self.encode_v5_or_v6(image);
         }
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
-        encode(MAGIC, if is_large { LARGE } else { SMALL }, &body)
+        encode(MAGIC, if is_large { LARGE } else { SMALL_VERSION }, &body)
     }
 
     /// Decodes and validates a snapshot.
@@ -203,31 +206,37 @@ impl Cluster {
         let TieredImage {
             deleted,
             replica_faults,
-            rest,
+            rest: inner,
         } = match decode(MAGIC, VERSION, bytes) {
             Ok(body) => rkyv::from_bytes::<TieredImage, rancor::Error>(&body)
-                .map_err(|error| damaged(error.to_string()))?,
-            Err(_) => before_tiering(bytes)?,
+                .map_err(|error| corrupt(error.to_string()))?,
+            Err(_) => decode_up_to_v5(bytes)?,
         };
         let QueuesImage {
             companions,
             tokens,
-            rest,
-        } = rest;
-        let GuardedImage { access, rest } = rest;
-        let NamedImage { named, rest: image } = rest;
+            rest: inner,
+        } = inner;
+        let GuardedImage {
+            access,
+            rest: inner,
+        } = inner;
+        let NamedImage {
+            named: named_configs,
+            rest: image,
+        } = inner;
         if image.next_producer_id < 0 {
-            return Err(damaged("a negative producer id"));
+            return Err(corrupt("a negative producer id"));
         }
         let mut state = Self {
             id: image.id,
             feature_level: image.feature_level,
             applied: Index(image.applied),
             next_producer_id: image.next_producer_id,
-            access: Access::from_image(access).map_err(|rejection| damaged(rejection.message))?,
+            access: Access::from_image(access).map_err(|rejection| corrupt(rejection.message))?,
             replica_faults: Arc::new(replica_faults.into_iter().collect()),
             removals: Removals::from_section(&bytes[PREFIX_LEN..])
-                .ok_or_else(|| damaged("the list of removals is cut"))?,
+                .ok_or_else(|| corrupt("the list of removals is cut"))?,
             ..Self::default()
         };
         state.brokers = Arc::new(brokers_of(image.brokers, state.applied)?);
@@ -237,38 +246,38 @@ impl Cluster {
             configs.insert(owner, overrides);
         }
         state.configs = Arc::new(configs);
-        for NamedConfigs { owner, overrides } in named {
-            check_owner(&owner).map_err(|rejection| damaged(rejection.message))?;
+        for NamedConfigs { owner, overrides } in named_configs {
+            check_owner(&owner).map_err(|rejection| corrupt(rejection.message))?;
             state.check_stored(&overrides)?;
             state.replace_named_configs(owner, overrides);
         }
         for token in tokens {
             state
                 .insert_token(token)
-                .map_err(|rejection| damaged(rejection.message))?;
+                .map_err(|rejection| corrupt(rejection.message))?;
         }
         if companions.len() != image.topics.len() {
-            return Err(damaged("the companion logs do not match the topics"));
+            return Err(corrupt("the companion logs do not match the topics"));
         }
         for (topic, bits) in image.topics.into_iter().zip(companions) {
             let companions = Companions::from_bits(bits);
-            let companions = companions.ok_or_else(|| damaged("an unknown companion log"))?;
+            let companions = companions.ok_or_else(|| corrupt("an unknown companion log"))?;
             state.restore_topic(topic, companions)?;
         }
         for topic in deleted {
             let id = topic.id;
             if state.topic(id).is_some() || state.deleted.insert(id, topic).is_some() {
-                return Err(damaged(format!("topic {id} is listed twice")));
+                return Err(corrupt(format!("topic {id} is listed twice")));
             }
         }
         Ok(state)
     }
 
     /// Encodes a snapshot of version 5 or 6.
-    fn encode_from_queues(&self, rest: QueuesImage) -> Vec<u8> {
+    fn encode_v5_or_v6(&self, inner: QueuesImage) -> Vec<u8> {
         if self.feature_level < TIERED_STORAGE {
-            let body = rkyv::to_bytes::<rancor::Error>(&rest).expect("memory is the only limit");
-            return encode(MAGIC, UNTIERED, &body);
+            let body = rkyv::to_bytes::<rancor::Error>(&inner).expect("memory is the only limit");
+            return encode(MAGIC, UNTIERED_VERSION, &body);
         }
         let image = TieredImage {
             deleted: self.deleted_topics().cloned().collect(),
@@ -277,7 +286,7 @@ impl Cluster {
                 .iter()
                 .map(|(key, fault)| (*key, *fault))
                 .collect(),
-            rest,
+            rest: inner,
         };
         let body = rkyv::to_bytes::<rancor::Error>(&image).expect("memory is the only limit");
         encode(MAGIC, VERSION, &body)
@@ -297,7 +306,7 @@ impl Cluster {
                     fault,
                 })?;
             if let Some(broker) = self.unknown_among(&partition.replicas) {
-                return Err(damaged(format!(
+                return Err(corrupt(format!(
                     "a replica on broker {broker}, which is unknown"
                 )));
             }
@@ -305,10 +314,10 @@ impl Cluster {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let partitions = self.partitions.saturating_add(count);
         if count == 0 || partitions > MAX_PARTITIONS {
-            return Err(damaged("too many partitions, or a topic without any"));
+            return Err(corrupt("too many partitions, or a topic without any"));
         }
-        if self.topic_named(&topic.name).is_some() || self.topic(topic.id).is_some() {
-            return Err(damaged(format!("topic {} is listed twice", topic.id)));
+        if self.topic_by_name(&topic.name).is_some() || self.topic(topic.id).is_some() {
+            return Err(corrupt(format!("topic {} is listed twice", topic.id)));
         }
         self.insert_topic(ClusterTopic {
             name: topic.name.into(),
@@ -324,7 +333,7 @@ impl Cluster {
     /// [`LARGE_METADATA`].
     fn check_stored(&self, overrides: &[Override]) -> Result<(), ClusterSnapshotError> {
         let checked = self.check_overrides(overrides, overrides);
-        checked.map_err(|rejection| damaged(rejection.message))
+        checked.map_err(|rejection| corrupt(rejection.message))
     }
 
     fn unknown_among(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
@@ -334,48 +343,50 @@ impl Cluster {
 }
 
 /// Decodes a snapshot of version 1 to 5.
-fn before_tiering(bytes: &[u8]) -> Result<TieredImage, ClusterSnapshotError> {
-    let rest = match decode(MAGIC, UNTIERED, bytes) {
+fn decode_up_to_v5(bytes: &[u8]) -> Result<TieredImage, ClusterSnapshotError> {
+    let inner = match decode(MAGIC, UNTIERED_VERSION, bytes) {
         Ok(body) => rkyv::from_bytes::<QueuesImage, rancor::Error>(&body)
-            .map_err(|error| damaged(error.to_string()))?,
-        Err(_) => before_queues(bytes)?,
+            .map_err(|error| corrupt(error.to_string()))?,
+        Err(_) => decode_up_to_v4(bytes)?,
     };
     Ok(TieredImage {
         deleted: Vec::new(),
         replica_faults: Vec::new(),
-        rest,
+        rest: inner,
     })
 }
 
 /// Decodes a snapshot of version 1 to 4.
-fn before_queues(bytes: &[u8]) -> Result<QueuesImage, ClusterSnapshotError> {
-    let rest = match decode(MAGIC, LARGE, bytes).or_else(|_| decode(MAGIC, SMALL, bytes)) {
+fn decode_up_to_v4(bytes: &[u8]) -> Result<QueuesImage, ClusterSnapshotError> {
+    let inner = match decode(MAGIC, LARGE, bytes).or_else(|_| decode(MAGIC, SMALL_VERSION, bytes)) {
         Ok(body) => rkyv::from_bytes::<GuardedImage, rancor::Error>(&body)
-            .map_err(|error| damaged(error.to_string()))?,
-        Err(PrefixError::Version(earlier @ (OPEN | UNNAMED))) => open(bytes, earlier)?,
+            .map_err(|error| corrupt(error.to_string()))?,
+        Err(PrefixError::Version(
+            earlier @ (NO_ACCESS_CONTROL_VERSION | NO_NAMED_CONFIGS_VERSION),
+        )) => decode_up_to_v2(bytes, earlier)?,
         Err(PrefixError::Magic) => return Err(ClusterSnapshotError::Magic),
-        Err(PrefixError::Version(found)) => return Err(ClusterSnapshotError::Version(found)),
+        Err(PrefixError::Version(version)) => return Err(ClusterSnapshotError::Version(version)),
     };
     Ok(QueuesImage {
-        companions: vec![0; rest.rest.rest.topics.len()],
+        companions: vec![0; inner.rest.rest.topics.len()],
         tokens: Vec::new(),
-        rest,
+        rest: inner,
     })
 }
 
 /// Decodes a snapshot of version 1 or 2.
-fn open(bytes: &[u8], version: u16) -> Result<GuardedImage, ClusterSnapshotError> {
+fn decode_up_to_v2(bytes: &[u8], version: u16) -> Result<GuardedImage, ClusterSnapshotError> {
     let body = decode(MAGIC, version, bytes).map_err(|_| ClusterSnapshotError::Magic)?;
-    let rest = match version {
-        OPEN => rkyv::from_bytes::<NamedImage, rancor::Error>(&body),
-        _ => rkyv::from_bytes::<Image, rancor::Error>(&body).map(|rest| NamedImage {
+    let inner = match version {
+        NO_ACCESS_CONTROL_VERSION => rkyv::from_bytes::<NamedImage, rancor::Error>(&body),
+        _ => rkyv::from_bytes::<Image, rancor::Error>(&body).map(|inner| NamedImage {
             named: Vec::new(),
-            rest,
+            rest: inner,
         }),
     };
     Ok(GuardedImage {
         access: AccessImage::default(),
-        rest: rest.map_err(|error| damaged(error.to_string()))?,
+        rest: inner.map_err(|error| corrupt(error.to_string()))?,
     })
 }
 
@@ -396,18 +407,18 @@ fn brokers_of(
     brokers: Vec<Broker>,
     applied: Index,
 ) -> Result<BTreeMap<BrokerId, Broker>, ClusterSnapshotError> {
-    let mut known = BTreeMap::new();
+    let mut by_id = BTreeMap::new();
     for broker in brokers {
         let (id, epoch) = (broker.id, broker.epoch);
-        if epoch.0 > applied.0 || known.insert(id, broker).is_some() {
-            return Err(damaged(format!(
+        if epoch.0 > applied.0 || by_id.insert(id, broker).is_some() {
+            return Err(corrupt(format!(
                 "broker {id} is duplicated or has a future epoch"
             )));
         }
     }
-    Ok(known)
+    Ok(by_id)
 }
 
-fn damaged(what: impl Into<String>) -> ClusterSnapshotError {
-    ClusterSnapshotError::Damaged(what.into())
+fn corrupt(reason: impl Into<String>) -> ClusterSnapshotError {
+    ClusterSnapshotError::Corrupt(reason.into())
 }

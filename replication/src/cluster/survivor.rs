@@ -49,11 +49,15 @@ impl Cluster {
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
         // A log that was about to be removed may now be the last copy.
         self.removals = Removals::default();
-        let former = self
+        let former_ids = self
             .founding_id()
             .into_iter()
             .chain(self.former_founding_ids());
-        let former = Vec::from_iter(former.take(MAX_FORMER_FOUNDINGS).map(|it| it.to_string()));
+        let former_ids = Vec::from_iter(
+            former_ids
+                .take(MAX_FORMER_FOUNDINGS)
+                .map(|it| it.to_string()),
+        );
         if let Some(settings) = Arc::make_mut(&mut self.configs).get_mut(&ConfigOwner::AllBrokers) {
             settings.retain(|it| it.name != FOUNDING_SETTING);
         }
@@ -61,11 +65,14 @@ impl Cluster {
             owner: ConfigOwner::AllBrokers,
             changes: vec![ConfigChange {
                 name: FORMER_FOUNDINGS_SETTING.to_owned(),
-                value: (!former.is_empty()).then(|| former.join(",")),
+                value: (!former_ids.is_empty()).then(|| former_ids.join(",")),
             }],
         };
         self.apply(self.applied.next(), &record_former)?;
-        self.apply(self.applied.next(), &Command::name_founding(founding_id))?;
+        self.apply(
+            self.applied.next(),
+            &Command::founding_id_command(founding_id),
+        )?;
         let logs = self.topics().flat_map(|topic| topic.logs());
         let before: Vec<(LogId, Partition)> = logs.map(|(log, it)| (log, it.clone())).collect();
         let brokers: Vec<_> = self.brokers().map(|it| (it.id, it.epoch)).collect();

@@ -34,7 +34,7 @@ impl Cluster {
         let mut changes = Vec::new();
         for topic in topics {
             grown.check_new(&topic.name, topic.id, &topic.overrides)?;
-            grown.check_room(topic.partitions, 0)?;
+            grown.check_partition_count(topic.partitions, 0)?;
             let partition = Arc::new(Partition {
                 replicas: vec![broker],
                 in_sync: vec![broker],
@@ -54,7 +54,7 @@ impl Cluster {
 
     pub(super) fn create_topic(&mut self, topic: &NewTopic) -> Result<Applied, Rejection> {
         self.check_new(&topic.name, topic.id, &topic.overrides)?;
-        self.check_room(count_of(&topic.assignments)?, 0)?;
+        self.check_partition_count(count_of(&topic.assignments)?, 0)?;
         let replication = topic.assignments.first().map_or(0, Vec::len);
         let partitions = self.new_partitions(&topic.assignments, replication)?;
         let changed = self.add_topic(&topic.name, topic.id, &topic.overrides, partitions);
@@ -89,8 +89,8 @@ impl Cluster {
                 ),
             );
         }
-        let more = count_of(assignments)?;
-        self.check_room(more, before)?;
+        let additional = count_of(assignments)?;
+        self.check_partition_count(additional, before)?;
         let replication = topic
             .partitions
             .first()

@@ -80,7 +80,7 @@ pub enum VoterStep {
     /// Change the membership.
     Change(MembershipChange),
     /// Transfer leadership to this voter.
-    HandOver(BrokerId),
+    TransferLeadership(BrokerId),
 }
 
 /// Decides the leader's changes to the voters.
@@ -163,54 +163,55 @@ impl Voters {
             (VoterChange::Remove(broker), VoterStep::Change(_)) => {
                 self.removed_voters.insert(broker);
             }
-            (VoterChange::Remove(_), VoterStep::HandOver(_)) => {}
+            (VoterChange::Remove(_), VoterStep::TransferLeadership(_)) => {}
         }
         Ok(step)
     }
 
     /// Rule 4.
     fn promotion(&self, view: &View<'_>) -> Option<VoterStep> {
-        let staying = self.staying(view);
-        let racks: Vec<&str> = staying.iter().filter_map(|id| view.rack(*id)).collect();
+        let retained = self.retained_voters(view);
+        let racks: Vec<&str> = retained.iter().filter_map(|id| view.rack(*id)).collect();
         let shares_rack = |id: &BrokerId| view.rack(*id).is_some_and(|rack| racks.contains(&rack));
         let learners = view.status.membership.learners.iter().copied();
-        let able = learners.filter(|id| view.can_vote(*id));
+        let candidates = learners.filter(|id| view.can_vote(*id));
         // If all voters are leaving, even an excluded broker must vote.
-        let may = |id: &BrokerId| staying.is_empty() || !self.removed_voters.contains(id);
-        let able: Vec<BrokerId> = able.filter(may).collect();
-        let desired = odd(self.settings.target.min(staying.len() + able.len()));
-        if staying.len() >= desired {
+        let is_allowed = |id: &BrokerId| retained.is_empty() || !self.removed_voters.contains(id);
+        let candidates: Vec<BrokerId> = candidates.filter(is_allowed).collect();
+        let desired =
+            round_down_to_odd(self.settings.target.min(retained.len() + candidates.len()));
+        if retained.len() >= desired {
             return None;
         }
-        let best = able.iter().min_by_key(|id| (shares_rack(id), **id));
+        let best = candidates.iter().min_by_key(|id| (shares_rack(id), **id));
         best.map(|id| VoterStep::Change(MembershipChange::Promote(*id)))
     }
 
     /// Rules 2, 3 and 6.
     fn removal(&self, view: &View<'_>) -> Option<VoterStep> {
         let voters = || view.status.membership.voters.iter().copied();
-        let me = view.leader();
+        let leader = view.leader();
         let leaving = voters().filter(|id| view.is_leaving(*id));
         // Remove the leader last, because a new leader would have to start over.
-        if let Some(id) = leaving.min_by_key(|id| (Some(*id) == me, *id)) {
-            return match Some(id) == me {
+        if let Some(id) = leaving.min_by_key(|id| (Some(*id) == leader, *id)) {
+            return match Some(id) == leader {
                 true => view
-                    .successor(|id| !self.goes(view, id))
-                    .map(VoterStep::HandOver),
+                    .successor(|id| !self.should_remove(view, id))
+                    .map(VoterStep::TransferLeadership),
                 false => Some(VoterStep::Change(view.off(id))),
             };
         }
-        let is_replaced = self.staying(view).len() >= self.settings.target;
+        let is_replaced = self.retained_voters(view).len() >= self.settings.target;
         let lost = voters().find(|id| self.is_lost(view, *id) && is_replaced);
         lost.map(|id| VoterStep::Change(view.off(id)))
     }
 
-    fn staying(&self, view: &View<'_>) -> Vec<BrokerId> {
+    fn retained_voters(&self, view: &View<'_>) -> Vec<BrokerId> {
         let voters = view.status.membership.voters.iter().copied();
-        voters.filter(|id| !self.goes(view, *id)).collect()
+        voters.filter(|id| !self.should_remove(view, *id)).collect()
     }
 
-    fn goes(&self, view: &View<'_>, voter: BrokerId) -> bool {
+    fn should_remove(&self, view: &View<'_>, voter: BrokerId) -> bool {
         view.is_leaving(voter) || self.is_lost(view, voter)
     }
 
@@ -221,7 +222,7 @@ impl Voters {
 }
 
 /// Returns the largest odd number up to `count`, or 0 for 0.
-fn odd(count: usize) -> usize {
+fn round_down_to_odd(count: usize) -> usize {
     match count {
         0 => 0,
         _ => count - (count + 1) % 2,
@@ -275,9 +276,10 @@ impl View<'_> {
     }
 
     fn can_vote(&self, id: BrokerId) -> bool {
-        let serves = |broker: &Broker| broker.state == BrokerState::Active && !broker.cordoned;
+        let is_available =
+            |broker: &Broker| broker.state == BrokerState::Active && !broker.cordoned;
         let lag = |peer: &PeerStatus| self.status.last.0.saturating_sub(peer.matched.0);
-        self.cluster.broker(id).is_some_and(serves)
+        self.cluster.broker(id).is_some_and(is_available)
             && self.cluster.disk_fault(id).is_none()
             && self.silence_ms(id) <= VOTER_ALIVE_MS
             && self.peer(id).is_some_and(|it| lag(it) <= MAX_PROMOTION_LAG)
@@ -299,9 +301,9 @@ impl View<'_> {
     }
 
     /// Returns the next leader: the most up-to-date of the other live voters.
-    fn successor(&self, may: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
+    fn successor(&self, is_eligible: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
         let voters = self.status.membership.voters.iter().copied();
-        let others = voters.filter(|id| Some(*id) != self.leader() && may(*id));
+        let others = voters.filter(|id| Some(*id) != self.leader() && is_eligible(*id));
         let alive = others.filter(|id| self.silence_ms(*id) <= VOTER_ALIVE_MS);
         alive.max_by_key(|id| self.peer(*id).map(|peer| peer.matched))
     }
@@ -316,8 +318,8 @@ impl View<'_> {
                 );
             }
             _ if membership.voters.contains(&broker) => "is already a voter",
-            Some(known) if known.cordoned => "is being decommissioned",
-            Some(known) if known.state != BrokerState::Active => "is not active",
+            Some(registered) if registered.cordoned => "is being decommissioned",
+            Some(registered) if registered.state != BrokerState::Active => "is not active",
             _ if !membership.learners.contains(&broker) => "is not a learner yet; try again",
             _ if self.silence_ms(broker) > VOTER_ALIVE_MS => {
                 "is not responding to the quorum leader"
@@ -348,7 +350,7 @@ impl View<'_> {
             return Ok(VoterStep::Change(self.off(broker)));
         }
         match self.successor(|_| true) {
-            Some(successor) => Ok(VoterStep::HandOver(successor)),
+            Some(successor) => Ok(VoterStep::TransferLeadership(successor)),
             None => reject(
                 ErrorCode::InvalidRequest,
                 format!("broker {broker} leads the quorum, and no other voter is alive"),

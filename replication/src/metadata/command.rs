@@ -33,7 +33,7 @@ pub enum CommandError {
     Version(u16),
     /// The archive fails validation.
     #[error("damaged metadata command: {0}")]
-    Damaged(String),
+    Corrupt(String),
 }
 
 /// An error in the prefix before the archive.
@@ -66,9 +66,9 @@ pub(crate) fn decode(
     if prefix[0..4] != magic {
         return Err(PrefixError::Magic);
     }
-    let found = u16::from_le_bytes([prefix[4], prefix[5]]);
-    if found != version || prefix[6..8] != [0; 2] {
-        return Err(PrefixError::Version(found));
+    let actual_version = u16::from_le_bytes([prefix[4], prefix[5]]);
+    if actual_version != version || prefix[6..8] != [0; 2] {
+        return Err(PrefixError::Version(actual_version));
     }
     let mut aligned = AlignedVec::with_capacity(body.len());
     aligned.extend_from_slice(body);

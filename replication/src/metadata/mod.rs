@@ -108,9 +108,9 @@ fn check_setting(name: &str, value: Option<&str>) -> Result<Option<String>, Reje
         |error: SettingError| Rejection::new(ErrorCode::InvalidConfig, error.to_string());
     let Some(value) = value else {
         // Validate the name by setting the default value, which yields the usual error message.
-        let known = TopicSettings::default().entries();
-        let known = known.into_iter().find(|(known, _)| *known == name);
-        let value = known.map_or_else(String::new, |(_, value)| value);
+        let default = TopicSettings::default().entries();
+        let default = default.into_iter().find(|(default, _)| *default == name);
+        let value = default.map_or_else(String::new, |(_, value)| value);
         return TopicSettings::canonical(name, &value)
             .map(|_| None)
             .map_err(rejected);
@@ -135,14 +135,17 @@ mod tests {
 
     #[test]
     fn overrides_are_sorted_and_can_be_reset() {
-        let both = [
+        let overrides = [
             ("retention.ms", Some("1000")),
             ("retention.bytes", Some("2000")),
         ];
-        let both = merged(&[], &both).unwrap();
-        let names: Vec<&str> = both.iter().map(|it| it.name.as_str()).collect();
+        let overrides = merged(&[], &overrides).unwrap();
+        let names: Vec<&str> = overrides.iter().map(|it| it.name.as_str()).collect();
         assert_eq!(names, ["retention.bytes", "retention.ms"]);
-        assert_eq!(merged(&both, &[("retention.ms", None)]).unwrap(), both[..1]);
+        assert_eq!(
+            merged(&overrides, &[("retention.ms", None)]).unwrap(),
+            overrides[..1]
+        );
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub enum CatchUp {
     /// Truncate to this offset, and compare again.
     Truncate(Offset),
     /// The logs have no record in common, so the other replica has to lead.
-    HandOver,
+    TransferLeadership,
 }
 
 impl OtherLog {
@@ -69,16 +69,16 @@ impl OtherLog {
         Some(EpochStart { epoch, start })
     }
 
-    /// Returns whether the log at `own` is a prefix of this one.
+    /// Returns whether the log at `local` is a prefix of this one.
     #[must_use]
-    pub fn contains(&self, own: Position) -> bool {
-        match own.last_epoch {
+    pub fn contains(&self, local: Position) -> bool {
+        match local.last_epoch {
             Some(last) => self
                 .shared
-                .is_some_and(|it| it.epoch == last && it.start >= own.end),
+                .is_some_and(|it| it.epoch == last && it.start >= local.end),
             None => {
-                self.position.log_start == own.end
-                    || self.is_eligible && self.position.end >= own.end
+                self.position.log_start == local.end
+                    || self.is_eligible && self.position.end >= local.end
             }
         }
     }
@@ -87,35 +87,36 @@ impl OtherLog {
     /// the highest log start offset of the candidate and the eligible replicas.
     #[must_use]
     pub fn catch_up(&self, candidate: CandidateLog<'_>, highest_start: Offset) -> Option<CatchUp> {
-        let (own, other) = (candidate.position, self.position);
-        let is_later = self.rank() > candidate.rank();
+        let (local, other) = (candidate.position, self.position);
+        let is_newer = self.rank() > candidate.rank();
         // Only committed records are deleted or evicted.
         if other.end < highest_start {
             return None;
         }
-        if other.log_start > own.end && (is_later || self.is_eligible) {
-            return Some(CatchUp::HandOver);
+        if other.log_start > local.end && (is_newer || self.is_eligible) {
+            return Some(CatchUp::TransferLeadership);
         }
-        if !is_later {
+        if !is_newer {
             return None;
         }
-        if self.contains(own) {
-            return (other.end > own.end).then_some(CatchUp::Append);
+        if self.contains(local) {
+            return (other.end > local.end).then_some(CatchUp::Append);
         }
-        if other.log_start == own.end {
-            return Some(CatchUp::HandOver);
+        if other.log_start == local.end {
+            return Some(CatchUp::TransferLeadership);
         }
-        if !self.is_eligible || own.last_epoch.is_none() {
+        if !self.is_eligible || local.last_epoch.is_none() {
             return None;
         }
         let epochs = candidate.epochs;
-        let common_end = |it: EpochStart| it.start.min(epochs.end_offset_for(it.epoch, own.end).1);
+        let common_end =
+            |it: EpochStart| it.start.min(epochs.end_offset_for(it.epoch, local.end).1);
         let common = self.shared.map_or(Offset::ZERO, common_end);
-        let start = own.log_start.max(other.log_start);
+        let start = local.log_start.max(other.log_start);
         Some(
-            match common < own.end && (common > start || start == Offset::ZERO) {
+            match common < local.end && (common > start || start == Offset::ZERO) {
                 true => CatchUp::Truncate(common),
-                false => CatchUp::HandOver,
+                false => CatchUp::TransferLeadership,
             },
         )
     }
@@ -123,11 +124,11 @@ impl OtherLog {
     /// Returns false if this replica, once elected, would certainly not hand over to the candidate.
     #[must_use]
     pub fn may_hand_back(&self, candidate: CandidateLog<'_>) -> bool {
-        let (own, other) = (candidate.position, self.position);
-        let shared = Self::shared_end(candidate.epochs, own.end, other.last_epoch);
+        let (local, other) = (candidate.position, self.position);
+        let shared = Self::shared_end(candidate.epochs, local.end, other.last_epoch);
         let is_prefix =
             shared.is_some_and(|it| Some(it.epoch) == other.last_epoch && it.start >= other.end);
-        other.end < own.log_start
+        other.end < local.log_start
             || candidate.rank() > self.rank() && other.log_start < other.end && !is_prefix
     }
 
@@ -194,8 +195,8 @@ mod tests {
             }
         }
 
-        fn described_to(&self, own: &Self, is_eligible: bool) -> OtherLog {
-            let (mut position, last) = (self.position, own.position.last_epoch);
+        fn described_to(&self, candidate: &Self, is_eligible: bool) -> OtherLog {
+            let (mut position, last) = (self.position, candidate.position.last_epoch);
             position.last_epoch = self.as_candidate().rank().0;
             OtherLog {
                 position,
@@ -206,7 +207,7 @@ mod tests {
 
         fn hands_over_to(&self, other: &Self, highest_start: Offset) -> bool {
             let other = other.described_to(self, true);
-            other.catch_up(self.as_candidate(), highest_start) == Some(CatchUp::HandOver)
+            other.catch_up(self.as_candidate(), highest_start) == Some(CatchUp::TransferLeadership)
         }
     }
 
@@ -233,9 +234,9 @@ mod tests {
 
     #[test]
     fn an_ineligible_log_is_adopted_only_if_nothing_is_dropped() {
-        let (append, hand_over) = (Some(CatchUp::Append), Some(CatchUp::HandOver));
+        let (append, hand_over) = (Some(CatchUp::Append), Some(CatchUp::TransferLeadership));
         let truncate = |to| Some(CatchUp::Truncate(Offset(to)));
-        for (own, other, if_eligible, otherwise) in [
+        for (local, other, if_eligible, if_ineligible) in [
             ("112", "112", None, None),
             ("112", "11", None, None),
             ("112", "1111", None, None),
@@ -259,15 +260,15 @@ mod tests {
             ("--/2", "111", None, None),
             ("--/2", "---1", hand_over, None),
         ] {
-            let (ours, theirs) = (TestLog::parse(own), TestLog::parse(other));
+            let (local_log, other_log) = (TestLog::parse(local), TestLog::parse(other));
             let step = |is_eligible| {
-                let other = theirs.described_to(&ours, is_eligible);
-                other.catch_up(ours.as_candidate(), ours.position.log_start)
+                let other = other_log.described_to(&local_log, is_eligible);
+                other.catch_up(local_log.as_candidate(), local_log.position.log_start)
             };
             assert_eq!(
                 (step(true), step(false)),
-                (if_eligible, otherwise),
-                "{own} and {other}"
+                (if_eligible, if_ineligible),
+                "{local} and {other}"
             );
         }
     }

@@ -41,7 +41,7 @@ impl Departures<'_> {
     /// Returns each follower that will leave unless something changes, with its departure time.
     pub(super) fn due(&self) -> impl Iterator<Item = (BrokerId, Timestamp)> {
         self.followers()
-            .filter_map(|(id, member)| Some((id, self.leaves_at(member)?)))
+            .filter_map(|(id, member)| Some((id, self.removal_time(member)?)))
     }
 
     /// See [`in_sync_floor`].
@@ -49,33 +49,33 @@ impl Departures<'_> {
         in_sync_floor(self.settings.min_in_sync as usize, self.members.len() + 1)
     }
 
-    fn leaves_at(&self, member: &Member) -> Option<Timestamp> {
+    fn removal_time(&self, member: &Member) -> Option<Timestamp> {
         let is_healthy = |other: &Member| other.is_connected() && !other.has_fault();
-        if member.has_fault() && self.are_enough(is_healthy) {
+        if member.has_fault() && self.meets_floor(is_healthy) {
             return Some(Timestamp::NONE);
         }
         let after =
             |since: Timestamp, ms: i64| Timestamp(since.0.saturating_add(ms).saturating_add(1));
-        let behind = member.behind_since(self.leader_end)?;
-        let lagging = after(behind, self.settings.max_lag_ms);
+        let lagging_since = member.lagging_since(self.leader_end)?;
+        let lag_deadline = after(lagging_since, self.settings.max_lag_ms);
         match member.disconnected_since() {
-            Some(_) if is_planted(Planted::DisconnectedStays) => Some(lagging),
+            Some(_) if is_planted(Planted::DisconnectedStays) => Some(lag_deadline),
             // The follower may still be opening its logs, and no record waits for it.
             Some(_) if !member.has_fetched() && self.high_watermark >= self.leader_end => {
-                Some(lagging)
+                Some(lag_deadline)
             }
-            Some(since) if self.are_enough(Member::is_connected) => {
+            Some(since) if self.meets_floor(Member::is_connected) => {
                 let timeout = self.settings.disconnect_timeout_ms;
-                Some(lagging.min(after(behind.max(since), timeout)))
+                Some(lag_deadline.min(after(lagging_since.max(since), timeout)))
             }
-            _ => Some(lagging),
+            _ => Some(lag_deadline),
         }
     }
 
-    /// Returns whether the leader and the followers that satisfy `stay` reach the floor.
-    fn are_enough(&self, stay: impl Fn(&Member) -> bool) -> bool {
-        let staying = self.followers().filter(|(_, member)| stay(member));
-        1 + staying.count() >= self.floor()
+    /// Returns whether the leader and the followers that satisfy `is_retained` reach the floor.
+    fn meets_floor(&self, is_retained: impl Fn(&Member) -> bool) -> bool {
+        let retained = self.followers().filter(|(_, member)| is_retained(member));
+        1 + retained.count() >= self.floor()
     }
 
     fn followers(&self) -> impl Iterator<Item = (BrokerId, &Member)> {

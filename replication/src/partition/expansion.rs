@@ -32,11 +32,11 @@ impl Expansion {
         if self.partition_epoch != other.partition_epoch {
             return None;
         }
-        self.joining.retain(|follower| other.adds(*follower));
+        self.joining.retain(|follower| other.includes(*follower));
         Self::new(self.partition_epoch, self.joining)
     }
 
-    pub(super) fn adds(&self, follower: BrokerId) -> bool {
+    pub(super) fn includes(&self, follower: BrokerId) -> bool {
         self.joining.contains(&follower)
     }
 }

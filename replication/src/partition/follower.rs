@@ -75,15 +75,15 @@ pub struct Follower {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Waiting until the whole log is durable.
-    Settling,
+    AwaitingDurable,
     /// Subscribed, and waiting for the leader to verify that the logs match.
     Subscribing { since: Timestamp },
     /// Receiving and storing frames.
     Pulling,
     /// Truncating or resetting the log.
-    Cutting,
+    Truncating,
     /// Backing off before the next attempt.
-    Pausing { until: Timestamp },
+    BackingOff { until: Timestamp },
 }
 
 impl Follower {
@@ -100,7 +100,7 @@ impl Follower {
             leader: start.leader,
             epoch: start.epoch,
             session: start.session,
-            state: State::Settling,
+            state: State::AwaitingDurable,
             high_watermark: start.high_watermark.min(ends.durable),
             mark: None,
             requested_start: ends.start,
@@ -122,12 +122,12 @@ impl Follower {
             FollowerInput::Log(ends) => self.log_changed(now, ends, effects),
             FollowerInput::Message { session, message } => {
                 if session == self.session && self.is_subscribed() {
-                    self.message(now, message, effects);
+                    self.on_message(now, message, effects);
                 }
             }
             FollowerInput::StreamLost(session) => {
                 if session == self.session && self.is_subscribed() {
-                    self.pause(now);
+                    self.back_off(now);
                 }
             }
             FollowerInput::StreamBusy(session) => {
@@ -138,17 +138,17 @@ impl Follower {
             FollowerInput::Resubscribe => {
                 if self.is_subscribed() {
                     self.unsubscribe(effects);
-                    self.state = State::Settling;
+                    self.state = State::AwaitingDurable;
                     self.subscribe_if_log_is_idle(now, effects);
                 }
             }
             FollowerInput::AppendFailed(_) => {
                 if self.is_subscribed() {
                     self.unsubscribe(effects);
-                    self.pause(now);
+                    self.back_off(now);
                 }
             }
-            FollowerInput::Cut(ends) => self.was_cut(now, ends, effects),
+            FollowerInput::Cut(ends) => self.on_truncated(now, ends, effects),
             FollowerInput::Tick => self.tick(now, effects),
         }
     }
@@ -179,7 +179,7 @@ impl Follower {
     /// Returns the lowest offset to retain: the leader's log start offset, as far as it is known.
     /// This keeps everything that the leader has readable here too.
     #[must_use]
-    pub fn keeps_from(&self) -> Offset {
+    pub fn retain_from(&self) -> Offset {
         self.requested_start.max(self.log.ends().start)
     }
 
@@ -203,8 +203,8 @@ impl Follower {
                 let timeout = self.settings.subscribe_timeout_ms;
                 Some(Timestamp(since.0.saturating_add(timeout)))
             }
-            State::Pausing { until } => Some(until),
-            State::Settling | State::Pulling | State::Cutting => None,
+            State::BackingOff { until } => Some(until),
+            State::AwaitingDurable | State::Pulling | State::Truncating => None,
         }
     }
 
@@ -221,14 +221,14 @@ impl Follower {
             "fetching requires a watermark from the leader"
         );
         assert!(
-            self.state != State::Settling || !ends.all_accepted_counts(),
+            self.state != State::AwaitingDurable || !ends.is_fully_durable(),
             "a follower must subscribe once its log is durable"
         );
     }
 
     /// Replaces the view of a log that is being reset.
     pub(super) fn restored(&mut self, log: LogView) {
-        if self.state == State::Cutting {
+        if self.state == State::Truncating {
             self.log = log;
         }
     }
@@ -236,11 +236,11 @@ impl Follower {
     /// Ends the role. Returns the log, whether a truncation is in progress, and the last session.
     pub(super) fn leave(mut self, effects: &mut Vec<Effect>) -> (LogView, bool, SessionId) {
         self.unsubscribe(effects);
-        (self.log, self.state == State::Cutting, self.session)
+        (self.log, self.state == State::Truncating, self.session)
     }
 
     fn log_changed(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
-        if self.state == State::Cutting {
+        if self.state == State::Truncating {
             return;
         }
         let before = self.log.ends();
@@ -248,7 +248,7 @@ impl Follower {
         if ends.accepted < before.accepted && self.is_subscribed() {
             // A failed write was rolled back, so the next frames would leave a gap.
             self.unsubscribe(effects);
-            self.pause(now);
+            self.back_off(now);
         }
         let (reported, is_new) = match is_planted(Planted::ReportAccepted) {
             true => (ends.accepted, ends != before),
@@ -262,12 +262,12 @@ impl Follower {
             });
         }
         self.follow_watermark(effects);
-        if self.state == State::Settling {
+        if self.state == State::AwaitingDurable {
             self.subscribe_if_log_is_idle(now, effects);
         }
     }
 
-    fn message(&mut self, now: Timestamp, message: LeaderMessage, effects: &mut Vec<Effect>) {
+    fn on_message(&mut self, now: Timestamp, message: LeaderMessage, effects: &mut Vec<Effect>) {
         let accepted = match message {
             LeaderMessage::Frames(header) => self.frames(&header, effects),
             LeaderMessage::Watermark(mark) => {
@@ -283,7 +283,7 @@ impl Follower {
         };
         if !accepted {
             self.unsubscribe(effects);
-            self.pause(now);
+            self.back_off(now);
         }
     }
 
@@ -307,15 +307,15 @@ impl Follower {
     /// Returns whether the epochs of a run of frames may follow those of the log.
     fn epochs_continue(&self, header: &FramesHeader) -> bool {
         let starts = &header.epochs;
-        let begins = starts.first().is_some_and(|first| {
+        let has_valid_start = starts.first().is_some_and(|first| {
             first.start == header.base && self.log.last_epoch() <= Some(first.epoch)
         });
-        let rising =
+        let is_increasing =
             |pair: &[EpochStart]| pair[0].epoch < pair[1].epoch && pair[0].start < pair[1].start;
-        let ends = starts
+        let has_valid_end = starts
             .last()
             .is_some_and(|last| last.start < header.end && last.epoch <= self.epoch);
-        begins && ends && starts.windows(2).all(rising)
+        has_valid_start && has_valid_end && starts.windows(2).all(is_increasing)
     }
 
     /// Truncates the log after the leader has reported that it diverges from `end` of `epoch`.
@@ -336,19 +336,19 @@ impl Follower {
 
     fn cut(&mut self, effect: Effect, effects: &mut Vec<Effect>) {
         self.unsubscribe(effects);
-        self.state = State::Cutting;
+        self.state = State::Truncating;
         effects.push(effect);
     }
 
-    fn was_cut(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
-        if self.state != State::Cutting {
+    fn on_truncated(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
+        if self.state != State::Truncating {
             return;
         }
         self.log.set_ends(ends);
         self.requested_start = ends.start;
         self.mark = None;
-        self.know(self.high_watermark.min(ends.durable), effects);
-        self.state = State::Settling;
+        self.set_high_watermark(self.high_watermark.min(ends.durable), effects);
+        self.state = State::AwaitingDurable;
         self.subscribe_if_log_is_idle(now, effects);
     }
 
@@ -359,18 +359,18 @@ impl Follower {
         match self.state {
             State::Subscribing { .. } => {
                 self.unsubscribe(effects);
-                self.pause(now);
+                self.back_off(now);
             }
-            State::Pausing { .. } => {
-                self.state = State::Settling;
+            State::BackingOff { .. } => {
+                self.state = State::AwaitingDurable;
                 self.subscribe_if_log_is_idle(now, effects);
             }
-            State::Settling | State::Pulling | State::Cutting => {}
+            State::AwaitingDurable | State::Pulling | State::Truncating => {}
         }
     }
 
     fn subscribe_if_log_is_idle(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if self.state != State::Settling || !self.log.ends().all_accepted_counts() {
+        if self.state != State::AwaitingDurable || !self.log.ends().is_fully_durable() {
             return;
         }
         self.session.number += 1;
@@ -399,12 +399,12 @@ impl Follower {
         };
         let mark = self.mark.map_or(mark, newer);
         self.mark = Some(mark);
-        let behind = mark.end.0.saturating_sub(self.log.ends().accepted.0);
+        let lag = mark.end.0.saturating_sub(self.log.ends().accepted.0);
         let limit = match self.class {
             PullClass::Live => self.settings.catch_up_lag,
             PullClass::CatchUp => self.settings.catch_up_lag / 2,
         };
-        let class = match behind > limit {
+        let class = match lag > limit {
             true => PullClass::CatchUp,
             false => PullClass::Live,
         };
@@ -420,7 +420,7 @@ impl Follower {
         let (Some(mark), ends) = (self.mark, self.log.ends()) else {
             return;
         };
-        self.know(mark.high_watermark.min(ends.durable), effects);
+        self.set_high_watermark(mark.high_watermark.min(ends.durable), effects);
         let start = mark.log_start.min(self.high_watermark);
         if start > ends.start.max(self.requested_start) {
             self.requested_start = start;
@@ -428,18 +428,18 @@ impl Follower {
         }
     }
 
-    fn know(&mut self, high_watermark: Offset, effects: &mut Vec<Effect>) {
+    fn set_high_watermark(&mut self, high_watermark: Offset, effects: &mut Vec<Effect>) {
         if high_watermark != self.high_watermark {
             self.high_watermark = high_watermark;
             effects.push(Effect::HighWatermark(high_watermark));
         }
     }
 
-    fn pause(&mut self, now: Timestamp) {
+    fn back_off(&mut self, now: Timestamp) {
         self.failures = self.failures.saturating_add(1);
         let pause = self.settings.backoff_ms(self.failures);
         let until = Timestamp(now.0.saturating_add(pause));
-        self.state = State::Pausing { until };
+        self.state = State::BackingOff { until };
     }
 
     fn unsubscribe(&mut self, effects: &mut Vec<Effect>) {
@@ -494,10 +494,10 @@ mod tests {
     #[test]
     fn a_busy_stream_extends_a_subscription() {
         let mut follower = subscribing();
-        let later = follower.next_deadline().map(|at| Timestamp(at.0 + 500));
+        let extended_deadline = follower.next_deadline().map(|at| Timestamp(at.0 + 500));
         let busy = FollowerInput::StreamBusy(follower.session());
         follower.handle(Timestamp(500), busy, &mut Vec::new());
-        assert_eq!(follower.next_deadline(), later);
+        assert_eq!(follower.next_deadline(), extended_deadline);
     }
 
     #[test]
@@ -505,7 +505,7 @@ mod tests {
     fn check_detects_a_broken_state() {
         let mut follower = subscribing();
         follower.check();
-        follower.state = State::Settling;
+        follower.state = State::AwaitingDurable;
         follower.check();
     }
 }

@@ -93,9 +93,9 @@ struct Pending {
     /// The latest attempt. Only its response counts.
     id: ProposalId,
     /// The set that is currently proposed.
-    wanted: BTreeSet<BrokerId>,
+    proposed: BTreeSet<BrokerId>,
     /// All replicas that any attempt may have made members.
-    counted: BTreeSet<BrokerId>,
+    possible_members: BTreeSet<BrokerId>,
     attempts: u32,
     /// Time of the next retry.
     retry_at: Option<Timestamp>,
@@ -122,8 +122,8 @@ impl InSync {
         let id = self.next_id();
         self.pending = Some(Pending {
             id,
-            counted: desired.clone(),
-            wanted: desired,
+            possible_members: desired.clone(),
+            proposed: desired,
             attempts: 1,
             retry_at: None,
         });
@@ -170,23 +170,23 @@ impl InSync {
             return;
         };
         self.failures = self.failures.saturating_add(1);
-        let later = Timestamp(now.0.saturating_add(settings.backoff_ms(self.failures)));
+        let retry_at = Timestamp(now.0.saturating_add(settings.backoff_ms(self.failures)));
         match response {
             AlterResponse::Committed(_) => self.failures = 0,
             AlterResponse::Outdated => pending.retry_at = None,
             AlterResponse::NotAttempted if pending.attempts == 1 => {
                 self.pending = None;
-                self.not_before = Some(later);
+                self.not_before = Some(retry_at);
             }
             AlterResponse::NotAttempted => {
-                pending.wanted = self.committed.clone();
-                pending.retry_at = Some(later);
+                pending.proposed = self.committed.clone();
+                pending.retry_at = Some(retry_at);
             }
             AlterResponse::Unknown if is_planted(Planted::ForgottenProposal) => {
                 self.pending = None;
-                self.not_before = Some(later);
+                self.not_before = Some(retry_at);
             }
-            AlterResponse::Unknown => pending.retry_at = Some(later),
+            AlterResponse::Unknown => pending.retry_at = Some(retry_at),
         }
     }
 
@@ -210,8 +210,8 @@ impl InSync {
     }
 
     /// Returns the set that is currently proposed.
-    pub(super) fn wanted(&self) -> Option<&BTreeSet<BrokerId>> {
-        Some(&self.pending.as_ref()?.wanted)
+    pub(super) fn proposed(&self) -> Option<&BTreeSet<BrokerId>> {
+        Some(&self.pending.as_ref()?.proposed)
     }
 
     /// Returns whether a new proposal may start now.
@@ -222,13 +222,17 @@ impl InSync {
     /// Returns the maximal in-sync set: the committed and the proposed members. May contain
     /// duplicates.
     pub(super) fn maximal(&self) -> impl Iterator<Item = BrokerId> {
-        let counted = self.pending.as_ref().map(|pending| &pending.counted);
+        let possible_members = self
+            .pending
+            .as_ref()
+            .map(|pending| &pending.possible_members);
         let leaving_counts = !is_planted(Planted::ShrinkBeforeCommit);
         let joining_counts = !is_planted(Planted::JoinUncounted);
         let committed = self.committed.iter().filter(move |member| {
-            leaving_counts || counted.is_none_or(|counted| counted.contains(member))
+            leaving_counts
+                || possible_members.is_none_or(|possible_members| possible_members.contains(member))
         });
-        let joining = counted
+        let joining = possible_members
             .into_iter()
             .flatten()
             .filter(move |_| joining_counts);
@@ -274,17 +278,17 @@ mod tests {
         })
     }
 
-    fn counted(machine: &InSync) -> BTreeSet<BrokerId> {
+    fn maximal_isr(machine: &InSync) -> BTreeSet<BrokerId> {
         machine.maximal().collect()
     }
 
     #[test]
-    fn a_first_attempt_that_is_rejected_is_rolled_back_and_waits() {
+    fn a_rejected_first_attempt_is_rolled_back_and_backs_off() {
         let mut machine = in_sync(&[1]);
         let id = machine.propose(set(&[1, 2]));
-        assert_eq!(counted(&machine), set(&[1, 2]));
+        assert_eq!(maximal_isr(&machine), set(&[1, 2]));
         machine.handle_response(id, &AlterResponse::NotAttempted, Timestamp(5), &SETTINGS);
-        assert_eq!(counted(&machine), set(&[1]));
+        assert_eq!(maximal_isr(&machine), set(&[1]));
         assert!(!machine.may_propose(Timestamp(14)));
         assert_eq!(machine.next_deadline(), Some(Timestamp(15)));
         assert_eq!(machine.retry(Timestamp(15)), None);
@@ -293,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_attempt_that_is_rejected_is_withdrawn_and_counts_until_a_newer_version() {
+    fn a_rejected_retry_is_withdrawn_and_stays_in_the_maximal_isr_until_a_newer_epoch() {
         let mut machine = in_sync(&[1]);
         let first = machine.propose(set(&[1, 2]));
         machine.handle_response(first, &AlterResponse::Unknown, Timestamp(0), &SETTINGS);
@@ -306,30 +310,30 @@ mod tests {
             Timestamp(11),
             &SETTINGS,
         );
-        assert_eq!(machine.wanted(), Some(&set(&[1, 2])));
+        assert_eq!(machine.proposed(), Some(&set(&[1, 2])));
         machine.handle_response(
             second,
             &AlterResponse::NotAttempted,
             Timestamp(12),
             &SETTINGS,
         );
-        assert_eq!(machine.wanted(), Some(&set(&[1])));
-        assert_eq!(counted(&machine), set(&[1, 2]));
+        assert_eq!(machine.proposed(), Some(&set(&[1])));
+        assert_eq!(maximal_isr(&machine), set(&[1, 2]));
         machine.commit(InSyncState {
             in_sync: set(&[1]),
             partition_epoch: PartitionEpoch(5),
         });
-        assert_eq!(counted(&machine), set(&[1]));
+        assert_eq!(maximal_isr(&machine), set(&[1]));
         assert!(machine.may_propose(Timestamp(12)));
     }
 
     #[test]
-    fn a_joint_proposal_still_counts_after_its_first_rejection() {
+    fn a_joint_proposal_stays_in_the_maximal_isr_after_its_first_rejection() {
         let mut machine = in_sync(&[1]);
         let id = machine.propose_jointly(set(&[1, 2]));
         machine.handle_response(id, &AlterResponse::NotAttempted, Timestamp(5), &SETTINGS);
-        assert_eq!(machine.wanted(), Some(&set(&[1])));
-        assert_eq!(counted(&machine), set(&[1, 2]));
+        assert_eq!(machine.proposed(), Some(&set(&[1])));
+        assert_eq!(maximal_isr(&machine), set(&[1, 2]));
     }
 
     #[test]
@@ -338,7 +342,7 @@ mod tests {
         let id = machine.propose(set(&[1]));
         machine.handle_response(id, &AlterResponse::Outdated, Timestamp(0), &SETTINGS);
         assert_eq!(machine.next_deadline(), None);
-        assert_eq!(counted(&machine), set(&[1, 2]));
+        assert_eq!(maximal_isr(&machine), set(&[1, 2]));
         assert!(!machine.may_propose(Timestamp(1_000)));
     }
 

@@ -100,7 +100,7 @@ pub enum LeaderInput {
     /// since the last input.
     Expand(Expansion),
     /// The controller has responded to a proposal.
-    Answered {
+    ProposalResponse {
         /// The proposal.
         id: ProposalId,
         /// The outcome.
@@ -181,7 +181,7 @@ impl Leader {
         );
         let ends = log.ends();
         assert!(
-            ends.all_accepted_counts(),
+            ends.is_fully_durable(),
             "an epoch must begin at the durable end of the log"
         );
         let status_of = |replica| leadership.broker_statuses.get(replica).copied();
@@ -209,7 +209,12 @@ impl Leader {
 
     /// Creates the leader of a single-replica partition, whose whole log is committed.
     #[must_use]
-    pub fn alone(broker: BrokerId, epoch: LeaderEpoch, end: Offset, min_in_sync: u32) -> Self {
+    pub fn single_replica(
+        broker: BrokerId,
+        epoch: LeaderEpoch,
+        end: Offset,
+        min_in_sync: u32,
+    ) -> Self {
         let replicas = BTreeSet::from([broker]);
         let leadership = Leadership {
             broker,
@@ -248,10 +253,10 @@ impl Leader {
                 durable,
                 streamable,
             } => self.local_ends(now, durable, streamable, effects),
-            LeaderInput::LogStart { start, stored } => self.log_start(start, stored),
+            LeaderInput::LogStart { start, stored } => self.set_log_start(start, stored),
             LeaderInput::CompactedEnd(end) => self.compacted_end = end,
             LeaderInput::Restart(follower, session) => self.restart = Some((follower, session)),
-            LeaderInput::Message { from, message } => self.message(now, from, message, effects),
+            LeaderInput::Message { from, message } => self.on_message(now, from, message, effects),
             LeaderInput::FramesSent { to, session, next } => {
                 if let Some(member) = self.members.get_mut(&to) {
                     member.sent(session, next);
@@ -264,17 +269,19 @@ impl Leader {
             }
             LeaderInput::LossyLink(follower) => self.lossy_link(now, follower),
             LeaderInput::Expand(expansion) => self.expand(now, &expansion, effects),
-            LeaderInput::Answered { id, response } => {
+            LeaderInput::ProposalResponse { id, response } => {
                 self.in_sync
                     .handle_response(id, &response, now, &self.settings);
                 if let AlterResponse::Committed(state) = response {
                     self.commit(state, effects);
                 }
             }
-            LeaderInput::Assigned(assignment) => self.assigned(now, assignment, effects),
-            LeaderInput::BrokerStatuses(broker_statuses) => self.stand(broker_statuses),
+            LeaderInput::Assigned(assignment) => self.on_assignment(now, assignment, effects),
+            LeaderInput::BrokerStatuses(broker_statuses) => {
+                self.set_broker_statuses(broker_statuses)
+            }
             LeaderInput::MinInSync(min) => self.settings.min_in_sync = min,
-            LeaderInput::Tick => self.propose_leaving(now, effects),
+            LeaderInput::Tick => self.propose_shrink(now, effects),
         }
         if self.resigned {
             return;
@@ -282,7 +289,7 @@ impl Leader {
         self.retry_proposal(now, effects);
         // Advance first. Otherwise a lagging follower that has just left would rejoin immediately.
         self.advance(effects);
-        self.propose_joining(now, effects);
+        self.propose_expansion(now, effects);
         self.serve(now, effects);
     }
 
@@ -297,9 +304,9 @@ impl Leader {
     /// get `OFFSET_NOT_AVAILABLE`.
     #[must_use]
     pub fn visible_end(&self) -> Option<Offset> {
-        let known =
+        let is_visible =
             self.high_watermark >= self.epoch_start || is_planted(Planted::ExposedBeforeEpochStart);
-        known.then_some(self.high_watermark)
+        is_visible.then_some(self.high_watermark)
     }
 
     /// Returns the offset below which batches with this `acks` level are acknowledged.
@@ -316,7 +323,7 @@ impl Leader {
     pub fn admit(&self, acks: Acks) -> Admission {
         match acks {
             _ if self.resigned => Admission::NotLeader,
-            Acks::All if !self.enough_in_sync() => Admission::NotEnoughReplicas,
+            Acks::All if !self.has_min_in_sync() => Admission::NotEnoughReplicas,
             Acks::All | Acks::Leader => Admission::Accept,
         }
     }
@@ -348,7 +355,7 @@ impl Leader {
     #[must_use]
     pub fn has_verified(&self, follower: BrokerId, session: SessionId) -> bool {
         let member = self.members.get(&follower);
-        member.is_some_and(|it| it.is_served_in(session))
+        member.is_some_and(|it| it.is_active_session(session))
     }
 
     /// Returns whether a follower has subscribed in this epoch and then lost its session.
@@ -362,7 +369,7 @@ impl Leader {
     /// watermark, or the in-sync set is too small without it.
     #[must_use]
     pub fn depends_on(&self, follower: BrokerId) -> bool {
-        self.in_sync.maximal().any(|member| member == follower) || !self.enough_in_sync()
+        self.in_sync.maximal().any(|member| member == follower) || !self.has_min_in_sync()
     }
 
     /// Returns the lowest end offset among the followers that have subscribed in this epoch,
@@ -370,17 +377,17 @@ impl Leader {
     /// on.
     #[must_use]
     pub fn slowest_end(&self) -> Option<Offset> {
-        let known = self.members.values().filter(|member| member.has_fetched());
-        known.map(Member::end).min()
+        let fetched = self.members.values().filter(|member| member.has_fetched());
+        fetched.map(Member::end).min()
     }
 
     /// Returns the brokers that could have become the leader without this one knowing: the members
     /// of the maximal in-sync set. While the set is below `min.insync.replicas`, former members are
     /// eligible too, so all other replicas are returned.
     #[must_use]
-    pub fn rivals(&self) -> BTreeSet<BrokerId> {
+    pub fn possible_successors(&self) -> BTreeSet<BrokerId> {
         let others = self.members.keys().copied();
-        match self.enough_in_sync() {
+        match self.has_min_in_sync() {
             true => {
                 let maximal: BTreeSet<BrokerId> = self.in_sync.maximal().collect();
                 others.filter(|other| maximal.contains(other)).collect()
@@ -410,7 +417,7 @@ impl Leader {
         let proposals = self.in_sync.next_deadline();
         let departures = self.departures();
         let leaving = departures.due().map(|(_, at)| at).min();
-        let leaving = leaving.filter(|_| self.in_sync.wanted().is_none());
+        let leaving = leaving.filter(|_| self.in_sync.proposed().is_none());
         let recoveries = self.members.values().filter_map(|it| it.lossy_until);
         // A backoff takes precedence, because no follower can be removed before it ends.
         recoveries.chain(proposals.or(leaving)).min()
@@ -425,7 +432,7 @@ impl Leader {
         );
         assert!(
             self.in_sync
-                .wanted()
+                .proposed()
                 .is_none_or(|set| set.contains(&self.broker)),
             "a proposed ISR must include the leader"
         );
@@ -473,7 +480,7 @@ impl Leader {
         } else if durable > ends.durable || streamable > ends.streamable {
             if !is_planted(Planted::QuietCountsAsLag) {
                 for member in self.members.values_mut() {
-                    member.overtaken(ends.durable, now);
+                    member.on_leader_append(ends.durable, now);
                 }
             }
             self.log.accepted(streamable, &[self.own_epoch()]);
@@ -493,7 +500,7 @@ impl Leader {
         }
     }
 
-    fn log_start(&mut self, start: Offset, stored: Offset) {
+    fn set_log_start(&mut self, start: Offset, stored: Offset) {
         let ends = self.log.ends();
         let start = ends.start.max(start).min(ends.durable);
         let stored = ends.stored.max(stored).min(ends.durable);
@@ -505,13 +512,14 @@ impl Leader {
     }
 
     fn advance(&mut self, effects: &mut Vec<Effect>) {
-        if !self.enough_in_sync() && !is_planted(Planted::TooFewMembers) {
+        if !self.has_min_in_sync() && !is_planted(Planted::TooFewMembers) {
             return;
         }
         let lowest = self.in_sync.maximal().map(|replica| self.end_of(replica));
         let lowest = lowest.min().expect("the leader is in the ISR");
-        let falls = lowest < self.high_watermark && is_planted(Planted::FallingHighWatermark);
-        if lowest > self.high_watermark || falls {
+        let should_regress =
+            lowest < self.high_watermark && is_planted(Planted::FallingHighWatermark);
+        if lowest > self.high_watermark || should_regress {
             self.high_watermark = lowest;
             effects.push(Effect::HighWatermark(lowest));
         }
@@ -551,7 +559,7 @@ impl Leader {
         }
     }
 
-    fn enough_in_sync(&self) -> bool {
+    fn has_min_in_sync(&self) -> bool {
         let replicas = self.members.len() + 1;
         let min = (self.settings.min_in_sync as usize).min(replicas);
         self.in_sync.committed().len() >= min
@@ -584,7 +592,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "high watermark")]
     fn check_detects_a_broken_state() {
-        let mut leader = Leader::alone(BrokerId(1), LeaderEpoch(1), Offset(5), 1);
+        let mut leader = Leader::single_replica(BrokerId(1), LeaderEpoch(1), Offset(5), 1);
         leader.check();
         leader.high_watermark = Offset(6);
         leader.check();

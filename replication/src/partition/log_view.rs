@@ -32,7 +32,7 @@ impl LogEnds {
 
     /// Returns whether `durable` has caught up with `accepted`.
     #[must_use]
-    pub fn all_accepted_counts(&self) -> bool {
+    pub fn is_fully_durable(&self) -> bool {
         self.durable == self.accepted
     }
 }
@@ -71,7 +71,7 @@ impl LogView {
     #[must_use]
     pub fn position(&self) -> Position {
         assert!(
-            self.ends.all_accepted_counts(),
+            self.ends.is_fully_durable(),
             "a position is reported only when it is durable"
         );
         Position {
@@ -89,7 +89,7 @@ impl LogView {
 
     /// Returns whether the log has records of this epoch or an earlier one.
     #[must_use]
-    pub fn reaches_back_to(&self, epoch: LeaderEpoch) -> bool {
+    pub fn has_epoch_at_or_before(&self, epoch: LeaderEpoch) -> bool {
         let first = self.epochs.starts().first();
         first.is_some_and(|first| first.epoch <= epoch)
     }

@@ -31,7 +31,7 @@ pub(super) struct Member {
     pub(super) status: Option<BrokerStatus>,
     sender: Option<Sender>,
     /// The last time at which the follower had a session.
-    connected: Timestamp,
+    last_connected_at: Timestamp,
     /// The time until which the link to the follower counts as faulty.
     pub(super) lossy_until: Option<Timestamp>,
 }
@@ -41,7 +41,7 @@ pub(super) struct Member {
 struct Sender {
     next: Offset,
     /// Whether frames are being sent.
-    busy: bool,
+    is_sending: bool,
     /// The last watermark sent.
     sent_watermark: Option<Watermark>,
 }
@@ -67,7 +67,7 @@ impl Member {
             status,
             sender: None,
             lossy_until: None,
-            connected: Timestamp(now.0.saturating_add(grace_ms)),
+            last_connected_at: Timestamp(now.0.saturating_add(grace_ms)),
         }
     }
 
@@ -79,7 +79,7 @@ impl Member {
 
     /// Returns whether this or a later session has already been seen.
     pub(super) fn has_seen(&self, session: SessionId) -> bool {
-        self.session.is_some_and(|seen| session <= seen)
+        self.session.is_some_and(|latest| session <= latest)
     }
 
     /// Records a subscription whose log is a prefix of the leader's, up to `end`.
@@ -88,7 +88,7 @@ impl Member {
         self.end = Some(end);
         self.sender = Some(Sender {
             next: end,
-            busy: false,
+            is_sending: false,
             sent_watermark: None,
         });
     }
@@ -98,11 +98,11 @@ impl Member {
         self.session = Some(session);
         self.end = None;
         self.sender = None;
-        self.connected = now;
+        self.last_connected_at = now;
     }
 
     /// Records that the follower has everything below `end`.
-    pub(super) fn progressed(&mut self, end: Offset) {
+    pub(super) fn record_progress(&mut self, end: Offset) {
         self.end = self.end.max(Some(end));
     }
 
@@ -111,7 +111,10 @@ impl Member {
         let Some(end) = self.end else { return };
         if end >= leader_end {
             self.caught_up = self.caught_up.max(now);
-        } else if let Some((_, at)) = self.last_report.filter(|(then, _)| end >= *then) {
+        } else if let Some((_, at)) = self
+            .last_report
+            .filter(|(previous_end, _)| end >= *previous_end)
+        {
             self.caught_up = self.caught_up.max(at);
         }
         self.last_report = Some((leader_end, now));
@@ -119,8 +122,8 @@ impl Member {
 
     /// Records that the leader's log is growing beyond `leader_end`. A follower that was caught up
     /// starts lagging now, however old its last report is.
-    pub(super) fn overtaken(&mut self, leader_end: Offset, now: Timestamp) {
-        if self.behind_since(leader_end).is_none() {
+    pub(super) fn on_leader_append(&mut self, leader_end: Offset, now: Timestamp) {
+        if self.lagging_since(leader_end).is_none() {
             self.restart_lag(now);
         }
     }
@@ -133,7 +136,7 @@ impl Member {
     /// Records that frames up to `next` have been sent.
     pub(super) fn sent(&mut self, session: SessionId, next: Offset) {
         if let Some(sender) = self.sender_of(session) {
-            sender.busy = false;
+            sender.is_sending = false;
             sender.next = sender.next.max(next);
         }
     }
@@ -143,7 +146,7 @@ impl Member {
         let stopped = self.sender_of(session).is_some();
         if stopped {
             self.sender = None;
-            self.connected = now;
+            self.last_connected_at = now;
         }
         stopped
     }
@@ -157,13 +160,13 @@ impl Member {
         now: Timestamp,
     ) -> Option<Sending> {
         let session = self.session?;
-        let sender = self.sender.as_mut().filter(|sender| !sender.busy)?;
+        let sender = self.sender.as_mut().filter(|sender| !sender.is_sending)?;
         if sender.next < stored {
             self.diverged(session, now);
             return Some(Sending::OutOfRange(session));
         }
         if sender.next < mark.end {
-            sender.busy = true;
+            sender.is_sending = true;
             sender.sent_watermark = Some(mark);
             return Some(Sending::Frames(session, sender.next));
         }
@@ -185,9 +188,9 @@ impl Member {
     }
 
     /// Returns the time at which the follower was last caught up, if it is behind.
-    pub(super) fn behind_since(&self, leader_end: Offset) -> Option<Timestamp> {
-        let behind = self.end.is_none_or(|end| end < leader_end);
-        behind.then_some(self.caught_up)
+    pub(super) fn lagging_since(&self, leader_end: Offset) -> Option<Timestamp> {
+        let is_lagging = self.end.is_none_or(|end| end < leader_end);
+        is_lagging.then_some(self.caught_up)
     }
 
     /// Returns whether the follower has an active session.
@@ -197,7 +200,7 @@ impl Member {
 
     /// Returns the time since which the follower has had no session.
     pub(super) fn disconnected_since(&self) -> Option<Timestamp> {
-        (!self.is_connected()).then_some(self.connected)
+        (!self.is_connected()).then_some(self.last_connected_at)
     }
 
     /// Returns whether the follower's disk or link has a fault.
@@ -223,7 +226,7 @@ impl Member {
     }
 
     /// Returns whether `session` is the active session.
-    pub(super) fn is_served_in(&self, session: SessionId) -> bool {
+    pub(super) fn is_active_session(&self, session: SessionId) -> bool {
         self.sender.is_some() && self.session == Some(session)
     }
 

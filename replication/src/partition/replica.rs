@@ -99,7 +99,7 @@ pub enum Role {
 #[derive(Clone, Debug)]
 pub struct Idle {
     log: LogView,
-    awaits: RequiredLogReport,
+    required_report: RequiredLogReport,
 }
 
 /// The report about the log that is needed before a role can begin.
@@ -151,7 +151,7 @@ impl Replica {
             high_watermark: log.ends().local_start(),
             role: Role::Idle(Idle {
                 log,
-                awaits: RequiredLogReport::Nothing,
+                required_report: RequiredLogReport::Nothing,
             }),
             assignment: None,
             broker_statuses: BTreeMap::new(),
@@ -178,13 +178,17 @@ impl Replica {
         );
         let is_tick = matches!(input, Input::Tick);
         match input {
-            Input::Assigned(assignment) => self.assigned(now, assignment, effects),
+            Input::Assigned(assignment) => self.on_assignment(now, assignment, effects),
             Input::BrokerStatuses(broker_statuses) => {
                 self.broker_statuses.clone_from(&broker_statuses);
-                self.lead(now, LeaderInput::BrokerStatuses(broker_statuses), effects);
+                self.forward_to_leader_role(
+                    now,
+                    LeaderInput::BrokerStatuses(broker_statuses),
+                    effects,
+                );
             }
             Input::Log(ends) => self.log_changed(now, ends, effects),
-            Input::Cut(ends) => self.was_cut(now, ends, effects),
+            Input::Cut(ends) => self.on_truncated(now, ends, effects),
             Input::Restored(log) => self.restored(now, log, effects),
             Input::Suspend => self.is_suspended = true,
             Input::Resume(log) => self.resume(log),
@@ -193,18 +197,18 @@ impl Replica {
             Input::FromFollower { from, message } => {
                 self.handle_follower_message(now, from, message, effects);
             }
-            Input::Leader(input) => self.lead(now, input, effects),
-            Input::Follower(input) => self.follow(now, input, effects),
+            Input::Leader(input) => self.forward_to_leader_role(now, input, effects),
+            Input::Follower(input) => self.forward_to_follower_role(now, input, effects),
             Input::MinInSync(min) => {
                 self.settings.min_in_sync = min;
-                self.lead(now, LeaderInput::MinInSync(min), effects);
+                self.forward_to_leader_role(now, LeaderInput::MinInSync(min), effects);
             }
             Input::Tick => {
-                self.lead(now, LeaderInput::Tick, effects);
-                self.follow(now, FollowerInput::Tick, effects);
+                self.forward_to_leader_role(now, LeaderInput::Tick, effects);
+                self.forward_to_follower_role(now, FollowerInput::Tick, effects);
             }
         }
-        self.take_role(now, effects);
+        self.start_role(now, effects);
         if checks_invariants() {
             match &self.role {
                 Role::Leader(leader) => leader.check(),
@@ -231,8 +235,8 @@ impl Replica {
 
     /// Sets whether the replica may follow but not lead, because its log has not been
     /// [compared](super::OtherLog) with another. It takes effect with the next input.
-    pub fn await_comparison(&mut self, awaits: bool) {
-        self.awaits_comparison = awaits;
+    pub fn await_comparison(&mut self, should_wait: bool) {
+        self.awaits_comparison = should_wait;
     }
 
     /// Returns the current role.
@@ -279,73 +283,76 @@ impl Replica {
         }
     }
 
-    fn assigned(&mut self, now: Timestamp, assignment: Assignment, effects: &mut Vec<Effect>) {
-        let known = self.assignment.as_ref();
-        let newer = known.is_none_or(|known| {
-            assignment.partition_epoch > known.partition_epoch
-                && assignment.leader_epoch >= known.leader_epoch
+    fn on_assignment(&mut self, now: Timestamp, assignment: Assignment, effects: &mut Vec<Effect>) {
+        let current = self.assignment.as_ref();
+        let newer = current.is_none_or(|current| {
+            assignment.partition_epoch > current.partition_epoch
+                && assignment.leader_epoch >= current.leader_epoch
         });
         if !newer {
             return;
         }
-        let same_role = known.is_some_and(|known| {
-            let stays =
-                assignment.replicas.contains(&self.broker) == known.replicas.contains(&self.broker);
-            assignment.leader_epoch == known.leader_epoch && stays
+        let same_role = current.is_some_and(|current| {
+            let is_membership_unchanged = assignment.replicas.contains(&self.broker)
+                == current.replicas.contains(&self.broker);
+            assignment.leader_epoch == current.leader_epoch && is_membership_unchanged
         });
-        let leads = assignment.leader == Some(self.broker);
+        let is_leader = assignment.leader == Some(self.broker);
         self.assignment = Some(assignment.clone());
         if same_role {
-            self.lead(now, LeaderInput::Assigned(assignment), effects);
+            self.forward_to_leader_role(now, LeaderInput::Assigned(assignment), effects);
         } else {
-            self.leave_role(effects);
+            self.end_role(effects);
             // The log failed while this replica was a follower, and it was elected while still in
             // sync.
-            if self.failed && leads {
+            if self.failed && is_leader {
                 effects.push(Effect::Resign);
             }
         }
     }
 
     /// Ends the current role.
-    fn leave_role(&mut self, effects: &mut Vec<Effect>) {
+    fn end_role(&mut self, effects: &mut Vec<Effect>) {
         self.high_watermark = self.high_watermark();
-        let nothing = Role::Idle(Idle {
+        let placeholder = Role::Idle(Idle {
             log: LogView::default(),
-            awaits: RequiredLogReport::Nothing,
+            required_report: RequiredLogReport::Nothing,
         });
-        let idle = match std::mem::replace(&mut self.role, nothing) {
+        let idle = match std::mem::replace(&mut self.role, placeholder) {
             Role::Idle(idle) => idle,
             Role::Leader(leader) => {
                 effects.push(Effect::LeadershipLost);
                 Idle {
                     log: leader.into_log(),
-                    awaits: RequiredLogReport::Ends,
+                    required_report: RequiredLogReport::Ends,
                 }
             }
             Role::Follower(follower) => {
-                let (log, cutting, session) = follower.leave(effects);
+                let (log, is_truncating, session) = follower.leave(effects);
                 self.session = session;
-                let awaits = match cutting {
+                let required_report = match is_truncating {
                     true => RequiredLogReport::Cut,
                     false => RequiredLogReport::Nothing,
                 };
-                Idle { log, awaits }
+                Idle {
+                    log,
+                    required_report,
+                }
             }
         };
         self.role = Role::Idle(idle);
     }
 
     /// Begins the assigned role once the log is idle.
-    fn take_role(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    fn start_role(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let Role::Idle(idle) = &mut self.role else {
             return;
         };
         let Some(assignment) = &self.assignment else {
             return;
         };
-        let quiet =
-            idle.awaits == RequiredLogReport::Nothing && idle.log.ends().all_accepted_counts();
+        let quiet = idle.required_report == RequiredLogReport::Nothing
+            && idle.log.ends().is_fully_durable();
         let is_replica = assignment.replicas.contains(&self.broker);
         let Some(leader) = assignment
             .leader
@@ -355,14 +362,14 @@ impl Replica {
             return;
         };
         let log = std::mem::take(&mut idle.log);
-        let known = self.high_watermark.min(log.ends().durable);
+        let high_watermark = self.high_watermark.min(log.ends().durable);
         let epoch = assignment.leader_epoch;
         if leader != self.broker {
             let start = FollowerStart {
                 leader,
                 epoch,
                 session: self.session,
-                high_watermark: known,
+                high_watermark,
             };
             let follower = Follower::new(start, log, self.settings.clone(), now, effects);
             self.role = Role::Follower(Box::new(follower));
@@ -372,13 +379,14 @@ impl Replica {
         // indistinguishable. A sole replica may resume its last epoch: no other replica has those
         // records, and the log was merely reopened.
         let last = log.last_epoch();
-        let alone = assignment.replicas.len() == 1;
+        let is_only_replica = assignment.replicas.len() == 1;
         let is_unsent = self.unsent_epoch.take() == last;
-        let again = last > Some(epoch) || last == Some(epoch) && !alone && !is_unsent;
-        if again || !assignment.in_sync.contains(&self.broker) {
+        let is_epoch_reused =
+            last > Some(epoch) || last == Some(epoch) && !is_only_replica && !is_unsent;
+        if is_epoch_reused || !assignment.in_sync.contains(&self.broker) {
             *idle = Idle {
                 log,
-                awaits: RequiredLogReport::Nothing,
+                required_report: RequiredLogReport::Nothing,
             };
             self.fail(effects);
             return;
@@ -390,7 +398,7 @@ impl Replica {
             replicas: assignment.replicas.clone(),
             in_sync: assignment.in_sync_state(),
             broker_statuses: self.broker_statuses.clone(),
-            high_watermark: known,
+            high_watermark,
         };
         let mut leader = Leader::new(leadership, log, self.settings.clone(), now);
         if self.shares_in_sync {
@@ -402,34 +410,37 @@ impl Replica {
 
     /// Stops the replica until its log is repaired or the broker restarts.
     fn fail(&mut self, effects: &mut Vec<Effect>) {
-        let led = match &self.assignment {
+        let was_leader = match &self.assignment {
             Some(assignment) => assignment.leader == Some(self.broker),
             None => false,
         };
-        if !self.failed && led {
+        if !self.failed && was_leader {
             effects.push(Effect::Resign);
         }
         self.failed = true;
-        self.leave_role(effects);
+        self.end_role(effects);
     }
 
     fn repaired(&mut self, log: LogView) {
         if self.failed {
             self.failed = false;
             self.high_watermark = self.high_watermark.min(log.ends().durable);
-            let awaits = RequiredLogReport::Nothing;
-            self.role = Role::Idle(Idle { log, awaits });
+            let required_report = RequiredLogReport::Nothing;
+            self.role = Role::Idle(Idle {
+                log,
+                required_report,
+            });
         }
     }
 
     fn restored(&mut self, now: Timestamp, log: LogView, effects: &mut Vec<Effect>) {
         let ends = log.ends();
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == RequiredLogReport::Cut => idle.log = log,
+            Role::Idle(idle) if idle.required_report == RequiredLogReport::Cut => idle.log = log,
             Role::Idle(_) | Role::Leader(_) => {}
             Role::Follower(follower) => follower.restored(log),
         }
-        self.was_cut(now, ends, effects);
+        self.on_truncated(now, ends, effects);
     }
 
     fn resume(&mut self, log: LogView) {
@@ -442,15 +453,19 @@ impl Replica {
         let ends = log.ends();
         self.high_watermark = self.high_watermark.clamp(ends.local_start(), ends.durable);
         self.is_suspended = false;
-        let awaits = RequiredLogReport::Nothing;
-        *idle = Idle { log, awaits };
+        let required_report = RequiredLogReport::Nothing;
+        *idle = Idle {
+            log,
+            required_report,
+        };
     }
 
     fn log_changed(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == RequiredLogReport::Cut || self.is_suspended => {}
+            Role::Idle(idle)
+                if idle.required_report == RequiredLogReport::Cut || self.is_suspended => {}
             Role::Idle(idle) => {
-                idle.awaits = RequiredLogReport::Nothing;
+                idle.required_report = RequiredLogReport::Nothing;
                 idle.log.set_ends(ends);
             }
             Role::Leader(leader) => {
@@ -459,11 +474,11 @@ impl Replica {
                     streamable,
                     ..
                 } = ends;
-                let ends_here = LeaderInput::LocalEnds {
+                let local_ends = LeaderInput::LocalEnds {
                     durable,
                     streamable,
                 };
-                leader.handle(now, ends_here, effects);
+                leader.handle(now, local_ends, effects);
                 let LogEnds { start, stored, .. } = ends;
                 leader.handle(now, LeaderInput::LogStart { start, stored }, effects);
             }
@@ -473,10 +488,10 @@ impl Replica {
         }
     }
 
-    fn was_cut(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
+    fn on_truncated(&mut self, now: Timestamp, ends: LogEnds, effects: &mut Vec<Effect>) {
         match &mut self.role {
-            Role::Idle(idle) if idle.awaits == RequiredLogReport::Cut => {
-                idle.awaits = RequiredLogReport::Nothing;
+            Role::Idle(idle) if idle.required_report == RequiredLogReport::Cut => {
+                idle.required_report = RequiredLogReport::Nothing;
                 idle.log.set_ends(ends);
                 self.high_watermark = self.high_watermark.min(ends.durable);
             }
@@ -497,8 +512,8 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.handle(now, LeaderInput::Message { from, message }, effects);
         } else if let FollowerMessage::Subscribe { session, epoch, .. } = message {
-            let known = self.assignment.as_ref().map(|known| known.leader_epoch);
-            let code = match Some(epoch).cmp(&known) {
+            let current = self.assignment.as_ref().map(|current| current.leader_epoch);
+            let code = match Some(epoch).cmp(&current) {
                 std::cmp::Ordering::Less => ErrorCode::FencedLeaderEpoch,
                 std::cmp::Ordering::Equal => ErrorCode::NotLeaderOrFollower,
                 std::cmp::Ordering::Greater => ErrorCode::UnknownLeaderEpoch,
@@ -511,13 +526,23 @@ impl Replica {
         }
     }
 
-    fn lead(&mut self, now: Timestamp, input: LeaderInput, effects: &mut Vec<Effect>) {
+    fn forward_to_leader_role(
+        &mut self,
+        now: Timestamp,
+        input: LeaderInput,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Role::Leader(leader) = &mut self.role {
             leader.handle(now, input, effects);
         }
     }
 
-    fn follow(&mut self, now: Timestamp, input: FollowerInput, effects: &mut Vec<Effect>) {
+    fn forward_to_follower_role(
+        &mut self,
+        now: Timestamp,
+        input: FollowerInput,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Role::Follower(follower) = &mut self.role {
             follower.handle(now, input, effects);
         }

@@ -43,14 +43,14 @@ impl Quorum {
         }
     }
 
-    pub(super) fn draw_deadline(&mut self, now: Timestamp) -> Timestamp {
+    pub(super) fn randomize_deadline(&mut self, now: Timestamp) -> Timestamp {
         let min = self.settings.election_timeout_ms;
-        later(now, min + self.random.u64(0..min.max(1)))
+        add_ms(now, min + self.random.u64(0..min.max(1)))
     }
 
     /// Starts a pre-vote round after the election timeout.
     pub(super) fn campaign(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        self.election_deadline = self.draw_deadline(now);
+        self.election_deadline = self.randomize_deadline(now);
         // A node whose disk hangs cannot win, but each new term would reset the others' elections.
         let is_writing = !self.writes.pending.is_empty();
         if is_writing && matches!(self.role, Role::Candidate(_)) {
@@ -63,7 +63,7 @@ impl Quorum {
         let mut candidate = Candidate::default();
         candidate.granted.insert(self.id);
         self.role = Role::PreCandidate(candidate);
-        let term = self.hard.term.next();
+        let term = self.hard_state.term.next();
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
         for to in self.other_voters() {
             let body = Body::PreVote {
@@ -78,23 +78,23 @@ impl Quorum {
 
     /// Starts an election in a new term. The node's own vote counts, and the requests are sent,
     /// only once that vote is durable.
-    pub(super) fn start_election(&mut self, now: Timestamp, transfer: bool) {
-        self.start_election_in(now, self.hard.term.next(), transfer);
+    pub(super) fn start_election(&mut self, now: Timestamp, is_transfer: bool) {
+        self.start_election_in(now, self.hard_state.term.next(), is_transfer);
     }
 
-    fn start_election_in(&mut self, now: Timestamp, term: Term, transfer: bool) {
+    fn start_election_in(&mut self, now: Timestamp, term: Term, is_transfer: bool) {
         self.enter_term(term);
-        self.hard.vote = Some(self.id);
+        self.hard_state.vote = Some(self.id);
         self.role = Role::Candidate(Candidate::default());
-        self.election_deadline = self.draw_deadline(now);
+        self.election_deadline = self.randomize_deadline(now);
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
         for to in self.other_voters() {
             let body = Body::Vote {
                 last_index,
                 last_term,
-                transfer,
+                is_transfer,
             };
-            self.promise(to, body);
+            self.send_when_durable(to, body);
         }
     }
 
@@ -119,26 +119,26 @@ impl Quorum {
             && granted < voters.len()
             && let Some(AllVotersWait { wait_ms, until }) = &mut self.all_voters_wait
         {
-            if now >= *until.get_or_insert(later(now, *wait_ms)) {
+            if now >= *until.get_or_insert(add_ms(now, *wait_ms)) {
                 // The time varies the step, because a forgotten election may have skipped terms too.
                 let step = SKIPPED_TERMS + now.0.unsigned_abs() % SKIPPED_TERMS;
-                self.start_election_in(now, Term(self.hard.term.0 + step), false);
+                self.start_election_in(now, Term(self.hard_state.term.0 + step), false);
             }
             return;
         }
         match self.role {
             Role::PreCandidate(_) => self.start_election(now, false),
-            _ => self.lead(now),
+            _ => self.become_leader(now),
         }
     }
 
-    fn lead(&mut self, now: Timestamp) {
+    fn become_leader(&mut self, now: Timestamp) {
         let term_start = self.log.last_index().next();
         self.role = Role::Leader(Leader {
             peers: std::collections::BTreeMap::new(),
             term_start,
-            heartbeat_at: later(now, self.settings.heartbeat_interval_ms),
-            quorum_until: later(now, self.settings.election_timeout_ms),
+            heartbeat_at: add_ms(now, self.settings.heartbeat_interval_ms),
+            quorum_until: add_ms(now, self.settings.election_timeout_ms),
         });
         self.sync_members(now);
         self.append_as_leader(Payload::Noop, None);
@@ -169,19 +169,19 @@ impl Quorum {
     /// Becomes a follower in the current term.
     pub(super) fn follow(&mut self, now: Timestamp, leader: Option<BrokerId>) {
         self.role = Role::follower(leader);
-        self.election_deadline = self.draw_deadline(now);
+        self.election_deadline = self.randomize_deadline(now);
     }
 
     /// Records contact with the leader of the current term.
     pub(super) fn record_leader_contact(&mut self, now: Timestamp, leader: BrokerId) {
         self.follow(now, Some(leader));
-        self.leader_live_until = later(now, self.settings.election_timeout_ms);
+        self.leader_live_until = add_ms(now, self.settings.election_timeout_ms);
     }
 
     /// Handles a report that the leader's process has exited: this node stops supporting the leader
     /// and campaigns soon. The other nodes get their own reports shortly and ignore its requests
     /// until then, so a false report cannot depose the leader.
-    pub(super) fn lose_leader(&mut self, now: Timestamp, broker: BrokerId) {
+    pub(super) fn on_leader_exit(&mut self, now: Timestamp, broker: BrokerId) {
         let Role::Follower(follower) = &self.role else {
             return;
         };
@@ -190,8 +190,8 @@ impl Quorum {
         }
         self.role = Role::follower(None);
         self.leader_live_until = now;
-        let longest = self.settings.election_timeout_ms / 4;
-        self.election_deadline = later(now, self.random.u64(0..=longest));
+        let max_delay_ms = self.settings.election_timeout_ms / 4;
+        self.election_deadline = add_ms(now, self.random.u64(0..=max_delay_ms));
     }
 
     /// Returns whether this node is the leader or has recently heard from one.
@@ -209,18 +209,18 @@ impl Quorum {
         if self.has_live_leader(now) {
             return;
         }
-        let granted = message.term > self.hard.term && self.is_up_to_date(last);
+        let granted = message.term > self.hard_state.term && self.is_up_to_date(last);
         let response = self.message(message.from, Body::PreVoteResponse { granted });
         let term = if granted {
             message.term
         } else {
-            self.hard.term
+            self.hard_state.term
         };
         effects.push(Effect::Send(Message { term, ..response }));
     }
 
     pub(super) fn on_pre_vote_response(&mut self, now: Timestamp, message: &Message) {
-        if message.term != self.hard.term.next() {
+        if message.term != self.hard_state.term.next() {
             return;
         }
         if let Role::PreCandidate(candidate) = &mut self.role {
@@ -231,18 +231,18 @@ impl Quorum {
 
     /// Handles a vote request in the current term.
     pub(super) fn on_vote(&mut self, now: Timestamp, from: BrokerId, last: (Term, Index)) {
-        let free = self.hard.vote.is_none_or(|vote| vote == from);
+        let free = self.hard_state.vote.is_none_or(|vote| vote == from);
         let leaderless = self.leader().is_none();
         let granted = free && leaderless && self.is_up_to_date(last);
-        if granted && self.hard.vote.is_none() {
-            self.hard = HardState {
+        if granted && self.hard_state.vote.is_none() {
+            self.hard_state = HardState {
                 vote: Some(from),
-                ..self.hard
+                ..self.hard_state
             };
-            self.writes.hard_changed = true;
+            self.writes.hard_state_changed = true;
             self.follow(now, None);
         }
-        self.promise(from, Body::VoteResponse { granted });
+        self.send_when_durable(from, Body::VoteResponse { granted });
     }
 
     pub(super) fn on_vote_response(&mut self, now: Timestamp, from: BrokerId, granted: bool) {
@@ -254,7 +254,7 @@ impl Quorum {
         }
     }
 
-    pub(super) fn transfer(&mut self, to: BrokerId, effects: &mut Vec<Effect>) {
+    pub(super) fn transfer_leadership(&mut self, to: BrokerId, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else {
             return;
         };
@@ -271,7 +271,7 @@ impl Quorum {
     }
 
     /// Steps down once the leader's removal from the voters is committed.
-    pub(super) fn leave_when_removed(&mut self, now: Timestamp) {
+    pub(super) fn step_down_if_removed(&mut self, now: Timestamp) {
         let removed = !self.is_voter(self.id) && self.log.membership_at() <= self.commit;
         if removed && matches!(self.role, Role::Leader(_)) {
             self.follow(now, None);
@@ -280,7 +280,7 @@ impl Quorum {
 
     /// Emits an effect if the term or the leader has changed since the last one.
     pub(super) fn announce(&mut self, effects: &mut Vec<Effect>) {
-        let (term, leader) = (self.hard.term, self.leader());
+        let (term, leader) = (self.hard_state.term, self.leader());
         if self.announced == (term, leader) {
             return;
         }
@@ -313,6 +313,6 @@ impl Quorum {
 }
 
 /// Returns `now` plus `ms` milliseconds, saturating.
-pub(super) fn later(now: Timestamp, ms: u64) -> Timestamp {
+pub(super) fn add_ms(now: Timestamp, ms: u64) -> Timestamp {
     Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }

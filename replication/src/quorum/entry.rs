@@ -42,7 +42,7 @@ impl Index {
         )
     }
 
-    pub(super) const fn before(self) -> Self {
+    pub(super) const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 }
@@ -72,7 +72,7 @@ pub enum Payload {
 
 impl Payload {
     /// Returns the approximate encoded size in bytes.
-    pub(super) fn weight(&self) -> usize {
+    pub(super) fn estimated_size(&self) -> usize {
         match self {
             Self::Command(command) => command.len() + 32,
             Self::Membership(membership) => 4 * membership.members().count() + 32,

@@ -47,7 +47,7 @@ pub enum Input {
     },
     /// This broker's port is closed, so its process has exited. Its followers need not wait for the
     /// election timeout.
-    Gone(BrokerId),
+    Exited(BrokerId),
     /// Transfers leadership to another voter.
     TransferLeadership {
         /// The new leader.
@@ -80,7 +80,7 @@ pub enum Effect {
     /// Replace the state machine with this snapshot, which came from the leader and is durable.
     Restore(Snapshot),
     /// The log has grown. Supply [`Input::SnapshotTaken`] when convenient.
-    SnapshotWanted {
+    SnapshotRequested {
         /// The applied index.
         index: Index,
     },
@@ -189,7 +189,7 @@ pub enum ProposalError {
     },
     /// The leader is not in contact with a majority of the new voters.
     #[error("only {alive} of the resulting {voters} voters are alive")]
-    MajorityAway {
+    MajorityUnreachable {
         /// The number of live voters, including the leader.
         alive: usize,
         /// The number of voters after the change.

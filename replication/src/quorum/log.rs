@@ -110,25 +110,25 @@ impl Log {
     /// is included regardless of its size.
     pub(super) fn entries_from(&self, from: Index, count: usize, weight: usize) -> Vec<Entry> {
         let skip = usize::try_from(from.0 - self.base.0 - 1).expect("entries fit in memory");
-        let mut left = weight;
-        let mut taken = Vec::new();
+        let mut remaining = weight;
+        let mut entries = Vec::new();
         for entry in self.entries.iter().skip(skip).take(count) {
-            let weight = entry.payload.weight();
-            if weight > left && !taken.is_empty() {
+            let weight = entry.payload.estimated_size();
+            if weight > remaining && !entries.is_empty() {
                 break;
             }
-            left = left.saturating_sub(weight);
-            taken.push(entry.clone());
+            remaining = remaining.saturating_sub(weight);
+            entries.push(entry.clone());
         }
-        taken
+        entries
     }
 
     /// Returns the last entry at or below `index` whose term is at most `term`, as a candidate for
     /// where two logs match.
-    pub(super) fn agreement_hint(&self, index: Index, term: Term) -> (Index, Term) {
+    pub(super) fn match_hint(&self, index: Index, term: Term) -> (Index, Term) {
         let mut at = index.min(self.last_index());
-        while at > self.base && self.term_at(at).is_some_and(|found| found > term) {
-            at = at.before();
+        while at > self.base && self.term_at(at).is_some_and(|entry_term| entry_term > term) {
+            at = at.previous();
         }
         let term = self.term_at(at).unwrap_or_default();
         (at, term)
@@ -160,9 +160,9 @@ impl Log {
     }
 
     fn truncate(&mut self, from: Index) {
-        let kept = usize::try_from(from.0 - self.base.0 - 1).expect("entries fit in memory");
-        self.entries.truncate(kept);
-        self.durable = self.durable.min(from.before());
+        let retained = usize::try_from(from.0 - self.base.0 - 1).expect("entries fit in memory");
+        self.entries.truncate(retained);
+        self.durable = self.durable.min(from.previous());
         if self.membership_at >= from {
             (self.membership_at, self.membership) = self.membership_until(self.last_index());
         }
@@ -174,12 +174,12 @@ impl Log {
             .iter()
             .rev()
             .filter(|entry| entry.index <= last);
-        let mut found = before.filter_map(|entry| match &entry.payload {
+        let mut memberships = before.filter_map(|entry| match &entry.payload {
             Payload::Membership(membership) => Some((entry.index, membership.clone())),
             _ => None,
         });
         let base = || (self.base, self.base_membership.clone());
-        found.next().unwrap_or_else(base)
+        memberships.next().unwrap_or_else(base)
     }
 
     /// Takes the entries that have not been submitted in a write.
@@ -216,16 +216,16 @@ impl Log {
     }
 
     /// Adopts a durable local snapshot and discards the entries that it covers, except for the last
-    /// `kept`.
-    pub(super) fn compact(&mut self, snapshot: Snapshot, kept: u64) {
+    /// `retained`.
+    pub(super) fn compact(&mut self, snapshot: Snapshot, retained: u64) {
         if snapshot.meta.index <= self.snapshot.meta.index {
             return;
         }
-        let base = Index(snapshot.meta.index.0.saturating_sub(kept)).max(self.base);
+        let base = Index(snapshot.meta.index.0.saturating_sub(retained)).max(self.base);
         if let Some(term) = self.term_at(base) {
             let (_, membership) = self.membership_until(base);
-            let gone = usize::try_from(base.0 - self.base.0).expect("entries fit in memory");
-            self.entries.drain(..gone);
+            let discarded = usize::try_from(base.0 - self.base.0).expect("entries fit in memory");
+            self.entries.drain(..discarded);
             (self.base, self.base_term, self.base_membership) = (base, term, membership);
         }
         self.snapshot = snapshot;

@@ -158,7 +158,7 @@ impl Quorum {
         let alive = changed.voters.iter().filter(is_in_contact).count();
         match changed.is_majority(alive) {
             true => Ok(()),
-            false => Err(ProposalError::MajorityAway {
+            false => Err(ProposalError::MajorityUnreachable {
                 alive,
                 voters: changed.voters.len(),
             }),
@@ -191,7 +191,7 @@ impl Quorum {
     }
 
     /// Returns whether this node is the only voter.
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_only_voter(&self) -> bool {
         self.is_voter(self.id) && self.log.membership().voters.len() == 1
     }
 

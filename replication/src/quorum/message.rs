@@ -41,7 +41,7 @@ pub enum Body {
         last_term: Term,
         /// Whether the leader asked the sender to take over. The receiver then votes despite a live
         /// leader.
-        transfer: bool,
+        is_transfer: bool,
     },
     /// The response to a vote request.
     VoteResponse {

@@ -94,7 +94,7 @@ pub struct QuorumSettings {
     pub entries_per_snapshot: u64,
     /// Number of entries retained before a snapshot, so that a slightly lagging peer needs no
     /// snapshot.
-    pub entries_kept: u64,
+    pub retained_entries: u64,
 }
 
 impl Default for QuorumSettings {
@@ -104,7 +104,7 @@ impl Default for QuorumSettings {
             election_timeout_ms: 400,
             heartbeat_interval_ms: 80,
             entries_per_snapshot: 10_000,
-            entries_kept: 1_000,
+            retained_entries: 1_000,
         }
     }
 }
@@ -115,7 +115,7 @@ pub struct Quorum {
     id: BrokerId,
     settings: QuorumSettings,
     random: fastrand::Rng,
-    hard: HardState,
+    hard_state: HardState,
     role: Role,
     log: Log,
     commit: Index,
@@ -149,10 +149,10 @@ struct Writes {
     /// Writes that are not durable yet, in order, each with the log's last index and term.
     pending: VecDeque<(WriteId, Index, Term)>,
     /// Messages, each with the write that it waits for.
-    held: VecDeque<(WriteId, Message)>,
+    deferred: VecDeque<(WriteId, Message)>,
     /// Messages produced by the current input.
     outbox: Vec<Message>,
-    hard_changed: bool,
+    hard_state_changed: bool,
     /// The last write with a hard state.
     hard_write: WriteId,
     snapshot: Option<SnapshotWrite>,
@@ -177,7 +177,7 @@ impl Quorum {
             id,
             settings,
             random: fastrand::Rng::with_seed(seed),
-            hard: recovered.hard_state,
+            hard_state: recovered.hard_state,
             role: Role::follower(None),
             log,
             commit: base,
@@ -194,16 +194,16 @@ impl Quorum {
             announced: (recovered.hard_state.term, None),
             writes: Writes::default(),
         };
-        if node.hard.term < node.log.last_term() {
+        if node.hard_state.term < node.log.last_term() {
             return Err(RecoveryError::Term {
-                state: node.hard.term,
+                state: node.hard_state.term,
                 log: node.log.last_term(),
             });
         }
-        node.election_deadline = match node.is_alone() {
+        node.election_deadline = match node.is_only_voter() {
             // A sole voter has no competitor and campaigns immediately.
             true => now,
-            false => node.draw_deadline(now),
+            false => node.randomize_deadline(now),
         };
         Ok(node)
     }
@@ -229,8 +229,8 @@ impl Quorum {
             Input::ChangeMembership { id, change } => {
                 self.change_membership(now, id, change, effects)
             }
-            Input::Gone(broker) => self.lose_leader(now, broker),
-            Input::TransferLeadership { to } => self.transfer(to, effects),
+            Input::Exited(broker) => self.on_leader_exit(now, broker),
+            Input::TransferLeadership { to } => self.transfer_leadership(to, effects),
             Input::SnapshotTaken { index, data } => self.snapshot_taken(index, data),
         }
         self.finish(now, effects);
@@ -252,7 +252,7 @@ impl Quorum {
 
     /// The grace protects a known leader. It does not delay the election of a missing one.
     fn campaign_at(&self) -> Timestamp {
-        election::later(
+        election::add_ms(
             self.election_deadline,
             self.leader().map_or(0, |_| self.grace_ms),
         )
@@ -279,14 +279,15 @@ impl Quorum {
         self.send_appends(effects);
         self.submit(effects);
         self.apply(effects);
-        self.leave_when_removed(now);
+        self.step_down_if_removed(now);
         self.announce(effects);
     }
 
     fn submit(&mut self, effects: &mut Vec<Effect>) {
         let entries = self.log.take_unsubmitted();
         let snapshot = self.writes.snapshot.take();
-        let hard_state = std::mem::take(&mut self.writes.hard_changed).then_some(self.hard);
+        let hard_state =
+            std::mem::take(&mut self.writes.hard_state_changed).then_some(self.hard_state);
         if !entries.is_empty() || snapshot.is_some() || hard_state.is_some() {
             self.writes.last = self.writes.last.next();
             let id = self.writes.last;
@@ -309,10 +310,10 @@ impl Quorum {
                 entries,
             }));
         }
-        let waits = !self.writes.pending.is_empty();
+        let has_pending_writes = !self.writes.pending.is_empty();
         for message in self.writes.outbox.drain(..) {
-            match waits {
-                true => self.writes.held.push_back((self.writes.last, message)),
+            match has_pending_writes {
+                true => self.writes.deferred.push_back((self.writes.last, message)),
                 false => effects.push(Effect::Send(message)),
             }
         }
@@ -334,9 +335,9 @@ impl Quorum {
             effects.push(Effect::Restore(snapshot));
         }
         if let Some((_, snapshot)) = self.compacting.take_if(|(id, _)| *id <= write) {
-            self.log.compact(snapshot, self.settings.entries_kept);
+            self.log.compact(snapshot, self.settings.retained_entries);
         }
-        while let Some((_, message)) = self.writes.held.pop_front_if(|(id, _)| *id <= write) {
+        while let Some((_, message)) = self.writes.deferred.pop_front_if(|(id, _)| *id <= write) {
             effects.push(Effect::Send(message));
         }
         if self.writes.pending.is_empty() {
@@ -345,7 +346,7 @@ impl Quorum {
     }
 
     /// Queues a message that is sent only once all writes requested so far are durable.
-    fn promise(&mut self, to: BrokerId, body: Body) {
+    fn send_when_durable(&mut self, to: BrokerId, body: Body) {
         let message = self.message(to, body);
         self.writes.outbox.push(message);
     }
@@ -358,25 +359,25 @@ impl Quorum {
             ..
         } = &self.writes;
         let is_written = pending.front().is_none_or(|(id, ..)| id > hard_write);
-        is_written && !self.writes.hard_changed && self.restoring.is_none()
+        is_written && !self.writes.hard_state_changed && self.restoring.is_none()
     }
 
     fn message(&self, to: BrokerId, body: Body) -> Message {
         Message {
             from: self.id,
             to,
-            term: self.hard.term,
+            term: self.hard_state.term,
             body,
         }
     }
 
     /// Enters a later term, with no vote cast.
     fn enter_term(&mut self, term: Term) {
-        assert!(term > self.hard.term, "the term must not decrease");
-        self.hard = HardState { term, vote: None };
-        self.writes.hard_changed = true;
+        assert!(term > self.hard_state.term, "the term must not decrease");
+        self.hard_state = HardState { term, vote: None };
+        self.writes.hard_state_changed = true;
         // Promises from an earlier term must not be sent after this one has begun.
-        self.writes.held.clear();
+        self.writes.deferred.clear();
         self.writes.outbox.clear();
         self.incoming = None;
     }

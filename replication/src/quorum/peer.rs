@@ -70,7 +70,7 @@ impl Peer {
     /// Records that the member lacks the entry at `previous`. The logs may match at `hint`.
     pub(super) fn reject(&mut self, previous: Index, hint: Index) {
         let stale = match self.mode {
-            Mode::Probe { .. } => previous != self.next.before(),
+            Mode::Probe { .. } => previous != self.next.previous(),
             Mode::Stream => previous <= self.matched,
             Mode::Snapshot { .. } => true,
         };
@@ -90,7 +90,7 @@ impl Peer {
         *self = Self::new(hint.next(), self.last_contact);
     }
 
-    pub(super) fn window_is_open(&self) -> bool {
+    pub(super) fn is_window_open(&self) -> bool {
         self.next.0 - self.matched.0 <= MAX_IN_FLIGHT
     }
 

@@ -2,7 +2,7 @@
 
 use millrace_model::{BrokerId, Timestamp};
 
-use super::election::later;
+use super::election::add_ms;
 use super::limits::{MAX_MESSAGE_ENTRIES, MESSAGE_PAYLOAD};
 use super::peer::{Mode, Peer};
 use super::role::Leader;
@@ -14,7 +14,7 @@ use super::{
 impl Quorum {
     pub(super) fn append_as_leader(&mut self, payload: Payload, proposal: Option<ProposalId>) {
         let index = self.log.last_index().next();
-        let term = self.hard.term;
+        let term = self.hard_state.term;
         if let Some(id) = proposal {
             self.proposals.insert((index, term), id);
         }
@@ -28,8 +28,8 @@ impl Quorum {
     /// Returns whether the leader has heard from this member within the election timeout.
     pub(super) fn is_in_contact(&self, now: Timestamp, leader: &Leader, member: BrokerId) -> bool {
         let timeout_ms = self.settings.election_timeout_ms + self.grace_ms;
-        let recently = |peer: &Peer| later(peer.last_contact, timeout_ms) >= now;
-        member == self.id || leader.peers.get(&member).is_some_and(recently)
+        let is_recent = |peer: &Peer| add_ms(peer.last_contact, timeout_ms) >= now;
+        member == self.id || leader.peers.get(&member).is_some_and(is_recent)
     }
 
     pub(super) fn leader_tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
@@ -48,12 +48,12 @@ impl Quorum {
             return;
         };
         if now >= leader.quorum_until {
-            leader.quorum_until = later(now, self.settings.election_timeout_ms);
+            leader.quorum_until = add_ms(now, self.settings.election_timeout_ms);
         }
         if now < leader.heartbeat_at {
             return;
         }
-        leader.heartbeat_at = later(now, self.settings.heartbeat_interval_ms);
+        leader.heartbeat_at = add_ms(now, self.settings.heartbeat_interval_ms);
         for peer in leader.peers.values_mut() {
             peer.allow_resend();
         }
@@ -86,10 +86,10 @@ impl Quorum {
             Mode::Probe {
                 is_in_flight: false,
             } => self.send_append(to, MAX_MESSAGE_ENTRIES, effects),
-            Mode::Stream if peer.next <= self.log.last_index() && peer.window_is_open() => {
+            Mode::Stream if peer.next <= self.log.last_index() && peer.is_window_open() => {
                 self.send_append(to, MAX_MESSAGE_ENTRIES, effects)
             }
-            Mode::Stream if peer.sent_commit < self.commit.min(peer.next.before()) => {
+            Mode::Stream if peer.sent_commit < self.commit.min(peer.next.previous()) => {
                 self.send_append(to, 0, effects)
             }
             Mode::Snapshot {
@@ -109,7 +109,7 @@ impl Quorum {
         let peer = peers
             .get_mut(&to)
             .expect("the caller selected a known peer");
-        let previous = peer.next.before();
+        let previous = peer.next.previous();
         let Some(previous_term) = self.log.term_at(previous) else {
             peer.mode = Mode::Snapshot {
                 index: self.log.snapshot().meta.index,
@@ -152,13 +152,13 @@ impl Quorum {
             if previous <= self.commit {
                 return Err(Violation::ConflictsWithCommitted(previous));
             }
-            let (hint, hint_term) = self.log.agreement_hint(previous.before(), previous_term);
+            let (hint, hint_term) = self.log.match_hint(previous.previous(), previous_term);
             let response = Appended::Mismatch {
                 previous,
                 hint,
                 hint_term,
             };
-            self.promise(from, Body::AppendResponse(response));
+            self.send_when_durable(from, Body::AppendResponse(response));
             return Ok(());
         }
         for entry in entries {
@@ -177,7 +177,7 @@ impl Quorum {
             let response = Body::AppendResponse(Appended::Matched(end.min(self.log.durable())));
             effects.push(Effect::Send(self.message(from, response)));
         } else {
-            self.promise(from, Body::AppendResponse(Appended::Matched(end)));
+            self.send_when_durable(from, Body::AppendResponse(Appended::Matched(end)));
         }
         Ok(())
     }
@@ -205,14 +205,18 @@ impl Quorum {
                 hint,
                 hint_term,
             } => {
-                let (agreed, _) = self.log.agreement_hint(hint, hint_term);
+                let (match_hint, _) = self.log.match_hint(hint, hint_term);
                 // The leader cannot compare below its base, so it uses the peer's hint.
-                let agreed = if hint < self.log.base() { hint } else { agreed };
+                let match_hint = if hint < self.log.base() {
+                    hint
+                } else {
+                    match_hint
+                };
                 let votes = self.log.membership().voters.contains(&from);
                 peer.has_lost_entries = hint < peer.matched;
                 match hint < peer.matched && !votes {
-                    true => peer.restart_from(agreed),
-                    false => peer.reject(previous, agreed),
+                    true => peer.restart_from(match_hint),
+                    false => peer.reject(previous, match_hint),
                 }
             }
         }
@@ -238,14 +242,14 @@ impl Quorum {
             })
             .collect();
         durable.sort_unstable_by(|a, b| b.cmp(a));
-        let Some(&held) = durable.get(durable.len() / 2) else {
+        let Some(&majority_index) = durable.get(durable.len() / 2) else {
             return;
         };
         // An entry of an earlier term can be replaced even if a majority has it. An entry of this
         // term on a majority cannot, and neither can the entries before it.
-        let own = self.log.term_at(held) == Some(self.hard.term);
-        if held > self.commit && own {
-            self.commit = held;
+        let is_current_term = self.log.term_at(majority_index) == Some(self.hard_state.term);
+        if majority_index > self.commit && is_current_term {
+            self.commit = majority_index;
         }
     }
 
@@ -279,7 +283,7 @@ impl Quorum {
         }
         if self.applied.0 - self.snapshot_requested_at.0 >= self.settings.entries_per_snapshot {
             self.snapshot_requested_at = self.applied;
-            effects.push(Effect::SnapshotWanted {
+            effects.push(Effect::SnapshotRequested {
                 index: self.applied,
             });
         }

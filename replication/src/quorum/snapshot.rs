@@ -102,12 +102,12 @@ impl Quorum {
             self.commit = self.commit.max(index);
         }
         if index <= self.commit {
-            self.promise(from, Body::AppendResponse(Appended::Matched(index)));
+            self.send_when_durable(from, Body::AppendResponse(Appended::Matched(index)));
             return;
         }
-        let known = self.incoming.take();
-        let known = known.filter(|known| known.meta == meta && known.total == total);
-        let mut incoming = known.unwrap_or(Incoming {
+        let partial = self.incoming.take();
+        let partial = partial.filter(|partial| partial.meta == meta && partial.total == total);
+        let mut incoming = partial.unwrap_or(Incoming {
             meta,
             total,
             data: Vec::new(),
@@ -118,14 +118,14 @@ impl Quorum {
         let received = incoming.data.len() as u64;
         if received < total {
             self.incoming = Some(incoming);
-            self.promise(from, Body::SnapshotResponse { index, received });
+            self.send_when_durable(from, Body::SnapshotResponse { index, received });
             return;
         }
         self.install(Snapshot {
             meta: incoming.meta,
             data: incoming.data.into(),
         });
-        self.promise(from, Body::AppendResponse(Appended::Matched(index)));
+        self.send_when_durable(from, Body::AppendResponse(Appended::Matched(index)));
     }
 
     fn install(&mut self, snapshot: Snapshot) {
@@ -141,7 +141,7 @@ impl Quorum {
         &mut self,
         now: Timestamp,
         from: BrokerId,
-        responded: Index,
+        snapshot_index: Index,
         has: u64,
     ) -> Result<(), Violation> {
         let Role::Leader(Leader { peers, .. }) = &mut self.role else {
@@ -156,7 +156,7 @@ impl Quorum {
             received,
             is_in_flight,
         } = &mut peer.mode
-            && *index == responded
+            && *index == snapshot_index
         {
             if has > self.log.snapshot().data.len() as u64 {
                 return Err(Violation::BeyondSnapshot(has));

@@ -132,7 +132,7 @@ impl Quorum {
         };
         QuorumStatus {
             role,
-            term: self.hard.term,
+            term: self.hard_state.term,
             leader: self.leader(),
             membership: self.log.membership().clone(),
             membership_is_committed: self.log.membership_at() <= self.commit,

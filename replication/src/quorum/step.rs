@@ -15,7 +15,7 @@ use super::{
 pub enum Violation {
     /// The message is addressed to another node.
     #[error("received a metadata quorum message addressed to broker {0}")]
-    Receiver(BrokerId),
+    WrongReceiver(BrokerId),
     /// The sender is this node or the reserved ID.
     #[error("a metadata quorum message claims to be from broker {0}")]
     Sender(BrokerId),
@@ -24,7 +24,7 @@ pub enum Violation {
     Term(Term),
     /// The message refers to a term later than its own.
     #[error("an entry of term {0} in a message of an earlier term")]
-    Future(Term),
+    FutureTerm(Term),
     /// The entries have gaps or decreasing terms.
     #[error("entry {0} does not follow the previous entry")]
     Order(Index),
@@ -37,7 +37,7 @@ pub enum Violation {
     Membership,
     /// A snapshot chunk is out of bounds, or the snapshot is too large.
     #[error("the part of a snapshot at {offset} is not within {total} bytes")]
-    Part {
+    InvalidSnapshotPart {
         /// The byte offset of the chunk.
         offset: u64,
         /// The snapshot's total size.
@@ -78,13 +78,13 @@ impl Quorum {
             self.on_pre_vote_response(now, &message);
             return Ok(());
         }
-        if message.term < self.hard.term {
+        if message.term < self.hard_state.term {
             self.respond_to_stale_term(&message);
             return Ok(());
         }
-        if message.term > self.hard.term {
+        if message.term > self.hard_state.term {
             if let Body::Vote {
-                transfer: false, ..
+                is_transfer: false, ..
             } = message.body
                 && self.has_live_leader(now)
             {
@@ -160,7 +160,7 @@ impl Quorum {
             },
             _ => return,
         };
-        self.promise(message.from, body);
+        self.send_when_durable(message.from, body);
     }
 
     fn check_leader(&self, from: BrokerId) -> Result<(), Violation> {
@@ -173,12 +173,17 @@ impl Quorum {
 
     fn check(&self, message: &Message) -> Result<(), Violation> {
         if message.to != self.id {
-            return Err(Violation::Receiver(message.to));
+            return Err(Violation::WrongReceiver(message.to));
         }
         if message.from == self.id || message.from == NO_BROKER {
             return Err(Violation::Sender(message.from));
         }
-        let max = self.hard.term.0.saturating_add(MAX_TERM_STEP).min(MAX_TERM);
+        let max = self
+            .hard_state
+            .term
+            .0
+            .saturating_add(MAX_TERM_STEP)
+            .min(MAX_TERM);
         if message.term.0 > max {
             return Err(Violation::Term(message.term));
         }
@@ -191,14 +196,14 @@ impl Quorum {
                 last_index,
                 last_term,
                 ..
-            } => check_place(*last_index, *last_term, message.term),
+            } => check_position(*last_index, *last_term, message.term),
             Body::Append {
                 previous,
                 previous_term,
                 entries,
                 ..
             } => {
-                check_place(*previous, *previous_term, message.term)?;
+                check_position(*previous, *previous_term, message.term)?;
                 check_entries(*previous, *previous_term, entries, message.term)
             }
             Body::SnapshotPart {
@@ -207,13 +212,13 @@ impl Quorum {
                 offset,
                 data,
             } => {
-                check_place(meta.index, meta.term, message.term)?;
+                check_position(meta.index, meta.term, message.term)?;
                 check_membership(&meta.membership)?;
                 let (offset, total) = (*offset, *total);
                 let end = offset.checked_add(data.len() as u64);
                 match end {
                     Some(end) if end <= total && total <= MAX_SNAPSHOT_LEN => Ok(()),
-                    _ => Err(Violation::Part { offset, total }),
+                    _ => Err(Violation::InvalidSnapshotPart { offset, total }),
                 }
             }
             _ => Ok(()),
@@ -221,12 +226,12 @@ impl Quorum {
     }
 }
 
-fn check_place(index: Index, term: Term, now: Term) -> Result<(), Violation> {
+fn check_position(index: Index, term: Term, now: Term) -> Result<(), Violation> {
     if index.0 > MAX_INDEX {
         return Err(Violation::Index(index));
     }
     if term > now {
-        return Err(Violation::Future(term));
+        return Err(Violation::FutureTerm(term));
     }
     Ok(())
 }
@@ -242,7 +247,7 @@ fn check_entries(
         if entry.index != last.next() || entry.term < term {
             return Err(Violation::Order(entry.index));
         }
-        check_place(entry.index, entry.term, now)?;
+        check_position(entry.index, entry.term, now)?;
         if let Payload::Membership(membership) = &entry.payload {
             check_membership(membership)?;
         }
@@ -253,12 +258,12 @@ fn check_entries(
 
 fn check_membership(membership: &Membership) -> Result<(), Violation> {
     let Membership { voters, learners } = membership;
-    let is_sound = !voters.is_empty()
+    let is_valid = !voters.is_empty()
         && voters.is_disjoint(learners)
         && voters.len() + learners.len() <= MAX_MEMBERS
         && !has_no_members(voters)
         && !has_no_members(learners);
-    match is_sound {
+    match is_valid {
         true => Ok(()),
         false => Err(Violation::Membership),
     }

@@ -37,7 +37,7 @@ pub enum WireError {
     Kind(u8),
     /// The input is truncated.
     #[error("{missing} bytes are missing")]
-    Short {
+    Truncated {
         /// The number of missing bytes.
         missing: usize,
     },
@@ -217,7 +217,7 @@ impl Body {
     }
 
     fn put(&self, out: &mut BytesMut) {
-        let mut place = |index: &Index, term: &Term| {
+        let mut put_position = |index: &Index, term: &Term| {
             out.put_u64_le(index.0);
             out.put_u64_le(term.0);
         };
@@ -225,17 +225,17 @@ impl Body {
             Self::PreVote {
                 last_index,
                 last_term,
-            } => place(last_index, last_term),
+            } => put_position(last_index, last_term),
             Self::PreVoteResponse { granted } | Self::VoteResponse { granted } => {
                 out.put_u8(u8::from(*granted));
             }
             Self::Vote {
                 last_index,
                 last_term,
-                transfer,
+                is_transfer,
             } => {
-                place(last_index, last_term);
-                out.put_u8(u8::from(*transfer));
+                put_position(last_index, last_term);
+                out.put_u8(u8::from(*is_transfer));
             }
             Self::Append {
                 previous,
@@ -243,7 +243,7 @@ impl Body {
                 commit,
                 entries,
             } => {
-                place(previous, previous_term);
+                put_position(previous, previous_term);
                 out.put_u64_le(commit.0);
                 put_count(out, entries.len());
                 entries.iter().for_each(|entry| entry.put(out));
@@ -254,7 +254,7 @@ impl Body {
                 hint,
                 hint_term,
             }) => {
-                place(hint, hint_term);
+                put_position(hint, hint_term);
                 out.put_u64_le(previous.0);
             }
             Self::SnapshotPart {
@@ -288,7 +288,7 @@ impl Body {
             3 => Self::Vote {
                 last_index: Index(reader.u64()?),
                 last_term: Term(reader.u64()?),
-                transfer: reader.flag()?,
+                is_transfer: reader.flag()?,
             },
             4 => Self::VoteResponse {
                 granted: reader.flag()?,
@@ -353,7 +353,7 @@ impl Reader {
     fn take(&mut self, len: usize) -> Result<Bytes, WireError> {
         match len.checked_sub(self.0.len()) {
             None | Some(0) => Ok(self.0.split_to(len)),
-            Some(missing) => Err(WireError::Short { missing }),
+            Some(missing) => Err(WireError::Truncated { missing }),
         }
     }
 
@@ -396,7 +396,7 @@ impl Reader {
         }
         match (found * item).checked_sub(self.0.len()) {
             None | Some(0) => Ok(found),
-            Some(missing) => Err(WireError::Short { missing }),
+            Some(missing) => Err(WireError::Truncated { missing }),
         }
     }
 
@@ -442,7 +442,7 @@ impl Reader {
     fn end(self) -> Result<(), WireError> {
         match self.0.len() {
             0 => Ok(()),
-            left => Err(WireError::Trailing(left)),
+            remaining => Err(WireError::Trailing(remaining)),
         }
     }
 }

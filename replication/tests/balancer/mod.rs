@@ -112,10 +112,13 @@ fn a_new_broker_gets_its_share_of_each_topic_with_few_bytes() {
         let new = world.join(2, None);
         world.settle();
         for topic in topics {
-            let held = world.held(new).filter(|it| it.topic == topic).count();
+            let hosted = world
+                .replicas_on(new)
+                .filter(|it| it.topic == topic)
+                .count();
             assert!(
-                held.abs_diff(144 / (brokers + 1)) <= 1,
-                "seed {seed}: {held}"
+                hosted.abs_diff(144 / (brokers + 1)) <= 1,
+                "seed {seed}: {hosted}"
             );
             assert!(
                 world
@@ -139,7 +142,10 @@ fn topics_with_one_partition_reach_a_new_broker() {
     }
     let new = world.join(1, None);
     world.settle();
-    assert_eq!((world.held(new).count(), world.started.len()), (10, 10));
+    assert_eq!(
+        (world.replicas_on(new).count(), world.started.len()),
+        (10, 10)
+    );
 }
 
 #[test]
@@ -171,11 +177,11 @@ fn nothing_moves_in_a_day_of_steady_or_oscillating_load() {
             rounds.sum::<usize>()
         };
         // A slow oscillation raises the delay to many hours, so its last correction comes late.
-        let settling = match phase {
+        let convergence_time = match phase {
             Some(HOUR..) => 8 * 24 * HOUR,
             _ => 6 * HOUR + 16 * phase.unwrap_or(0),
         };
-        assert!(run(settling) > 0, "phases of {phase:?} s");
+        assert!(run(convergence_time) > 0, "phases of {phase:?} s");
         late_moves.push(run(24 * HOUR));
     }
     assert_eq!(late_moves, [0; 7]);

@@ -172,7 +172,7 @@ impl World {
         for _ in 0..seconds / self.round_seconds {
             self.catch_up();
             for next in self.plan().moves {
-                if !next.copies() || self.cluster.moving() < 4 {
+                if !next.copies() || self.cluster.active_reassignments() < 4 {
                     self.start(next);
                 }
             }
@@ -194,14 +194,14 @@ impl World {
         self.cluster.topics().flat_map(|it| it.logs())
     }
 
-    pub(crate) fn held(&self, broker: BrokerId) -> impl Iterator<Item = LogId> {
+    pub(crate) fn replicas_on(&self, broker: BrokerId) -> impl Iterator<Item = LogId> {
         self.logs()
             .filter(move |(_, it)| it.replicas.contains(&broker))
             .map(|(log, _)| log)
     }
 
     pub(crate) fn used(&self, broker: BrokerId) -> u64 {
-        self.held(broker).map(|it| self.sizes[&it]).sum()
+        self.replicas_on(broker).map(|it| self.sizes[&it]).sum()
     }
 
     pub(crate) fn racks(&self, replicas: &[BrokerId]) -> usize {

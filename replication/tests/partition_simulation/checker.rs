@@ -9,7 +9,7 @@ use super::log::{Record, SimLog};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation(pub(crate) String);
 
-pub(crate) type Checked = Result<(), Violation>;
+pub(crate) type CheckResult = Result<(), Violation>;
 
 macro_rules! ensure {
     ($condition:expr, $($why:tt)+) => {
@@ -30,9 +30,9 @@ pub(crate) struct Checker {
     /// By leader epoch: its high watermark.
     watermarks: BTreeMap<u32, u64>,
     /// The last high watermark of each broker.
-    known: BTreeMap<u32, u64>,
+    high_watermarks: BTreeMap<u32, u64>,
     /// By leader epoch: the lowest end offset reported to consumers.
-    shown: BTreeMap<u32, u64>,
+    reported_ends: BTreeMap<u32, u64>,
     /// How far each broker's log has been compared with what is committed.
     compared: BTreeMap<u32, u64>,
     pub(crate) acknowledged: u64,
@@ -45,7 +45,7 @@ impl Checker {
     }
 
     /// Records that a broker has become leader.
-    pub(crate) fn leads(&mut self, broker: u32, epoch: u32) -> Checked {
+    pub(crate) fn record_leader(&mut self, broker: u32, epoch: u32) -> CheckResult {
         let leader = *self.leaders.entry(epoch).or_insert(broker);
         ensure!(
             leader == broker,
@@ -61,24 +61,24 @@ impl Checker {
         epoch: u32,
         watermark: u64,
         log: &SimLog,
-    ) -> Checked {
+    ) -> CheckResult {
         // A new leader starts with its previous high watermark.
-        let known = self.known.insert(broker, watermark).unwrap_or(0);
-        let before = self.watermarks.insert(epoch, watermark).unwrap_or(known);
+        let previous = self.high_watermarks.insert(broker, watermark).unwrap_or(0);
+        let before = self.watermarks.insert(epoch, watermark).unwrap_or(previous);
         ensure!(
             before <= watermark,
             "the high watermark of leader {broker} in epoch {epoch} falls from {before} to {watermark}"
         );
-        for (later, shown) in self.shown.range(epoch + 1..) {
+        for (later_epoch, reported_end) in self.reported_ends.range(epoch + 1..) {
             ensure!(
-                *shown >= watermark,
-                "epoch {later} showed an end of {shown}, epoch {epoch} had committed {watermark}"
+                *reported_end >= watermark,
+                "epoch {later_epoch} showed an end of {reported_end}, epoch {epoch} had committed {watermark}"
             );
         }
         for offset in self.committed_end()..watermark {
             self.committed.push(log.record(offset));
         }
-        self.agrees(broker, watermark, log)
+        self.check_agreement(broker, watermark, log)
     }
 
     /// Checks a follower's high watermark.
@@ -87,25 +87,25 @@ impl Checker {
         broker: u32,
         watermark: u64,
         log: &SimLog,
-    ) -> Checked {
+    ) -> CheckResult {
         ensure!(
             watermark <= self.committed_end(),
             "follower {broker} takes {watermark} for committed, and {} is",
             self.committed_end()
         );
-        self.known.insert(broker, watermark);
-        self.agrees(broker, watermark, log)
+        self.high_watermarks.insert(broker, watermark);
+        self.check_agreement(broker, watermark, log)
     }
 
     /// Records a truncation, or a restart if `end` is 0. Later offsets must be compared again.
     pub(crate) fn cut(&mut self, broker: u32, end: u64) {
-        let known = self.known.entry(broker).or_default();
-        *known = end.min(*known);
+        let previous = self.high_watermarks.entry(broker).or_default();
+        *previous = end.min(*previous);
         let compared = self.compared.entry(broker).or_default();
         *compared = end.min(*compared);
     }
 
-    fn agrees(&mut self, broker: u32, end: u64, log: &SimLog) -> Checked {
+    fn check_agreement(&mut self, broker: u32, end: u64, log: &SimLog) -> CheckResult {
         let compared = self.compared.entry(broker).or_default();
         let from = log.start().max(*compared);
         *compared = end.max(*compared);
@@ -116,18 +116,18 @@ impl Checker {
     }
 
     /// Checks that the record at an offset never changes.
-    fn one_record(&self, broker: u32, offset: u64, found: Option<Record>) -> Checked {
+    fn one_record(&self, broker: u32, offset: u64, actual: Option<Record>) -> CheckResult {
         let at = usize::try_from(offset).unwrap();
         let committed = self.committed.get(at).copied().flatten();
         ensure!(
-            found == committed,
-            "broker {broker} has {found:?} at {offset}, where {committed:?} is committed"
+            actual == committed,
+            "broker {broker} has {actual:?} at {offset}, where {committed:?} is committed"
         );
         Ok(())
     }
 
     /// Checks records that became durable in a log.
-    pub(crate) fn became_durable(&mut self, broker: u32, from: u64, log: &SimLog) -> Checked {
+    pub(crate) fn became_durable(&mut self, broker: u32, from: u64, log: &SimLog) -> CheckResult {
         for offset in from.max(log.start())..log.durable() {
             let record = log.record(offset).expect("what is durable is there");
             let first = *self.durable.entry((record.epoch, offset)).or_insert(record);
@@ -140,7 +140,7 @@ impl Checker {
     }
 
     /// Checks a batch that was acknowledged with `acks=all`.
-    pub(crate) fn acknowledged(&mut self, base: u64, records: &[Record]) -> Checked {
+    pub(crate) fn acknowledged(&mut self, base: u64, records: &[Record]) -> CheckResult {
         self.acknowledged += 1;
         for (record, offset) in records.iter().zip(base..) {
             let at = usize::try_from(offset).unwrap();
@@ -153,7 +153,7 @@ impl Checker {
     }
 
     /// Checks records that were delivered to a consumer.
-    pub(crate) fn consumed(&mut self, broker: u32, from: u64, records: &[Record]) -> Checked {
+    pub(crate) fn consumed(&mut self, broker: u32, from: u64, records: &[Record]) -> CheckResult {
         for (record, offset) in records.iter().zip(from..) {
             self.read += 1;
             self.one_record(broker, offset, Some(*record))?;
@@ -162,8 +162,8 @@ impl Checker {
     }
 
     /// Checks an end offset that the leader of this epoch reported to a consumer.
-    pub(crate) fn check_reported_end(&mut self, epoch: u32, end: u64) -> Checked {
-        let lowest = self.shown.entry(epoch).or_insert(end);
+    pub(crate) fn check_reported_end(&mut self, epoch: u32, end: u64) -> CheckResult {
+        let lowest = self.reported_ends.entry(epoch).or_insert(end);
         *lowest = end.min(*lowest);
         for (earlier, watermark) in self.watermarks.range(..epoch) {
             ensure!(
@@ -175,7 +175,7 @@ impl Checker {
     }
 
     /// Checks that an electable replica has all committed records on disk.
-    pub(crate) fn candidate(&self, broker: u32, log: &SimLog) -> Checked {
+    pub(crate) fn check_candidate(&self, broker: u32, log: &SimLog) -> CheckResult {
         let end = self.committed_end();
         ensure!(
             log.durable() >= end,
@@ -185,9 +185,9 @@ impl Checker {
         Ok(())
     }
 
-    /// As [`Checker::candidate`], record by record.
-    pub(crate) fn candidate_in_full(&self, broker: u32, log: &SimLog) -> Checked {
-        self.candidate(broker, log)?;
+    /// As [`Checker::check_candidate`], record by record.
+    pub(crate) fn check_candidate_records(&self, broker: u32, log: &SimLog) -> CheckResult {
+        self.check_candidate(broker, log)?;
         for offset in log.start()..self.committed_end() {
             self.one_record(broker, offset, log.record(offset))?;
         }

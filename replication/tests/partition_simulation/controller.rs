@@ -67,7 +67,7 @@ impl Controller {
 
     pub(crate) fn image(&self) -> Image {
         let brokers = |set: &BTreeSet<u32>| set.iter().copied().map(BrokerId).collect();
-        let everyone: BTreeSet<u32> = (0..).take(self.brokers.len()).collect();
+        let all_brokers: BTreeSet<u32> = (0..).take(self.brokers.len()).collect();
         let status_of = |broker: &Broker| BrokerStatus {
             broker_epoch: BrokerEpoch(broker.broker_epoch),
             eligible: !broker.fenced,
@@ -79,7 +79,7 @@ impl Controller {
                 leader: self.leader.map(BrokerId),
                 leader_epoch: LeaderEpoch(self.leader_epoch),
                 partition_epoch: PartitionEpoch(self.partition_epoch),
-                replicas: brokers(&everyone),
+                replicas: brokers(&all_brokers),
                 in_sync: brokers(&self.in_sync),
             },
             broker_statuses: (0..)
@@ -92,13 +92,13 @@ impl Controller {
     /// Registers a broker incarnation and returns its broker epoch. Late registrations of earlier
     /// incarnations are ignored.
     pub(crate) fn register(&mut self, id: u32, boot: u64, clean: bool, now: i64) -> Option<u64> {
-        let known = self.brokers[id as usize].boot;
-        if boot > known {
+        let registered_boot = self.brokers[id as usize].boot;
+        if boot > registered_boot {
             // The first start cannot have lost data.
             let first = self.brokers[id as usize].boot == 0;
             self.fence(id);
             if !clean && !first {
-                self.leave(id);
+                self.remove_from_isr(id);
                 self.eligible.remove(&id);
             }
             self.last_broker_epoch += 1;
@@ -111,7 +111,7 @@ impl Controller {
                 last_seen: now,
             };
         }
-        (boot >= known).then(|| self.brokers[id as usize].broker_epoch)
+        (boot >= registered_boot).then(|| self.brokers[id as usize].broker_epoch)
     }
 
     /// Handles a heartbeat, which reports the broker's metadata progress.
@@ -162,8 +162,8 @@ impl Controller {
             Err(code) => AlterResponse::from_error(code),
             Ok(()) => {
                 let set: BTreeSet<u32> = proposal.in_sync.keys().map(|id| id.0).collect();
-                let left = self.in_sync.difference(&set).copied().collect();
-                self.set_in_sync(set, left);
+                let removed = self.in_sync.difference(&set).copied().collect();
+                self.set_in_sync(set, removed);
                 let image = self.image();
                 AlterResponse::Committed(InSyncState {
                     in_sync: image.assignment.in_sync,
@@ -202,29 +202,29 @@ impl Controller {
         }
         broker.fenced = true;
         self.version += 1;
-        self.leave(id);
+        self.remove_from_isr(id);
     }
 
     /// Removes a broker from the ISR and from the leadership.
-    fn leave(&mut self, id: u32) {
+    fn remove_from_isr(&mut self, id: u32) {
         if self.in_sync.contains(&id) {
-            let mut rest = self.in_sync.clone();
-            rest.remove(&id);
-            if rest.is_empty() {
+            let mut remaining = self.in_sync.clone();
+            remaining.remove(&id);
+            if remaining.is_empty() {
                 self.last_leader = Some(id);
             }
-            self.set_in_sync(rest, BTreeSet::from([id]));
+            self.set_in_sync(remaining, BTreeSet::from([id]));
         }
         if self.leader == Some(id) {
             self.elect();
         }
     }
 
-    fn set_in_sync(&mut self, set: BTreeSet<u32>, left: BTreeSet<u32>) {
+    fn set_in_sync(&mut self, set: BTreeSet<u32>, removed: BTreeSet<u32>) {
         if set.len() >= self.min_in_sync {
             self.eligible.clear();
         } else {
-            self.eligible.extend(left);
+            self.eligible.extend(removed);
         }
         self.eligible.retain(|id| !set.contains(id));
         self.in_sync = set;

@@ -19,7 +19,7 @@ pub(crate) enum Fault {
     MovedLeader,
     Deletion,
     LostMessage,
-    DoubledMessage,
+    DuplicatedMessage,
     ReorderedMessage,
     LostStream,
 }
@@ -60,8 +60,8 @@ impl Counts {
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (fault, count)) in self.0.iter().enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{fault:?} {count}")?;
+            let separator = if at == 0 { "" } else { ", " };
+            write!(f, "{separator}{fault:?} {count}")?;
         }
         Ok(())
     }

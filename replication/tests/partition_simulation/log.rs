@@ -17,7 +17,7 @@ pub(crate) struct SimLog {
     start: u64,
     durable: u64,
     /// The end of an in-flight write that cannot run out of space.
-    sure: u64,
+    reserved_end: u64,
     records: Vec<Record>,
 }
 
@@ -39,14 +39,14 @@ impl SimLog {
             stored: Offset(self.start),
             start: Offset(self.start),
             durable: Offset(self.durable),
-            streamable: Offset(self.sure.max(self.durable)),
+            streamable: Offset(self.reserved_end.max(self.durable)),
             accepted: Offset(self.end()),
         }
     }
 
     pub(crate) fn view(&self) -> LogView {
         let mut epochs = LeaderEpochs::default();
-        for run in runs(&self.records, self.start) {
+        for run in epoch_starts(&self.records, self.start) {
             epochs.assign(run.epoch, run.start);
         }
         LogView::new(self.ends(), epochs)
@@ -59,16 +59,16 @@ impl SimLog {
 
     /// Whole batches from `from` on, about `count` records, none above `end`.
     pub(crate) fn read(&self, from: u64, count: u64, end: u64) -> Vec<Record> {
-        let wanted = (from..end.min(self.end())).filter_map(|at| self.record(at));
-        let mut found: Vec<Record> = Vec::new();
-        for record in wanted {
-            let starts = record.batch == from + found.len() as u64;
-            if starts && found.len() as u64 >= count {
+        let candidates = (from..end.min(self.end())).filter_map(|at| self.record(at));
+        let mut records: Vec<Record> = Vec::new();
+        for record in candidates {
+            let starts_batch = record.batch == from + records.len() as u64;
+            if starts_batch && records.len() as u64 >= count {
                 break;
             }
-            found.push(record);
+            records.push(record);
         }
-        found
+        records
     }
 
     pub(crate) fn append(&mut self, records: &[Record]) {
@@ -76,13 +76,13 @@ impl SimLog {
     }
 
     /// Starts a write of all records that cannot run out of space.
-    pub(crate) fn writes_surely(&mut self) {
-        self.sure = self.end();
+    pub(crate) fn start_reserved_write(&mut self) {
+        self.reserved_end = self.end();
     }
 
     /// Returns whether the write that ends here cannot run out of space.
-    pub(crate) fn is_sure_of(&self, end: u64) -> bool {
-        self.sure == end
+    pub(crate) fn is_reserved(&self, end: u64) -> bool {
+        self.reserved_end == end
     }
 
     /// Completes a write up to `end`.
@@ -98,12 +98,12 @@ impl SimLog {
     }
 
     pub(crate) fn reset(&mut self, to: u64) {
-        (self.start, self.durable, self.sure) = (to, to, 0);
+        (self.start, self.durable, self.reserved_end) = (to, to, 0);
         self.records.clear();
     }
 
     /// Removes the records of a failed write.
-    pub(crate) fn cut_unwritten(&mut self) {
+    pub(crate) fn truncate_unwritten(&mut self) {
         self.keep(self.durable);
     }
 
@@ -116,10 +116,10 @@ impl SimLog {
         }
     }
 
-    /// Simulates a crash that keeps `survives` of the batches in flight.
-    pub(crate) fn crash(&mut self, survives: usize) {
+    /// Simulates a crash that keeps `surviving` of the batches in flight.
+    pub(crate) fn crash(&mut self, surviving: usize) {
         let mut end = self.durable;
-        for _ in 0..survives {
+        for _ in 0..surviving {
             let batch = self.record(end).map(|record| record.batch);
             while batch.is_some() && self.record(end).map(|record| record.batch) == batch {
                 end += 1;
@@ -130,7 +130,7 @@ impl SimLog {
     }
 
     fn keep(&mut self, end: u64) {
-        self.sure = 0;
+        self.reserved_end = 0;
         let keep = usize::try_from(end.saturating_sub(self.start)).unwrap();
         self.records.truncate(keep);
         self.durable = self.durable.min(self.end());
@@ -138,7 +138,7 @@ impl SimLog {
 }
 
 /// The epochs in a run of records that starts at `base`.
-pub(crate) fn runs(records: &[Record], base: u64) -> Vec<EpochStart> {
+pub(crate) fn epoch_starts(records: &[Record], base: u64) -> Vec<EpochStart> {
     let mut runs: Vec<EpochStart> = Vec::new();
     for (record, at) in records.iter().zip(base..) {
         if runs.last().is_none_or(|run| run.epoch.0 != record.epoch) {

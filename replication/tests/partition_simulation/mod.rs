@@ -68,10 +68,10 @@ fn no_acknowledged_record_is_lost_and_replicas_recover() {
                 total.epochs += report.epochs;
                 faults.merge(&report.faults);
             }
-            Err(Violation(what)) => {
+            Err(Violation(message)) => {
                 let lines = trace(seed);
                 let tail = &lines[lines.len().saturating_sub(TAIL_LINES)..];
-                panic!("{}\nseed {seed}: {what}", tail.join("\n"));
+                panic!("{}\nseed {seed}: {message}", tail.join("\n"));
             }
         }
     }

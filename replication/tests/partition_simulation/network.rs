@@ -14,7 +14,7 @@ pub(crate) struct NetworkConditions {
     pub(crate) max_delay_ms: i64,
     /// The loss rate per thousand messages.
     pub(crate) loss: u32,
-    pub(crate) double: u32,
+    pub(crate) duplicate: u32,
     pub(crate) reorder: u32,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct NetworkConditions {
 pub(crate) const QUIET: NetworkConditions = NetworkConditions {
     max_delay_ms: 3,
     loss: 0,
-    double: 0,
+    duplicate: 0,
     reorder: 0,
 };
 
@@ -35,7 +35,7 @@ pub(crate) struct Network {
     /// The arrival time of the last message in each direction.
     last: BTreeMap<(Address, Address), i64>,
     pub(crate) lost: u64,
-    pub(crate) doubled: u64,
+    pub(crate) duplicated: u64,
     pub(crate) reordered: u64,
 }
 
@@ -47,7 +47,7 @@ impl Network {
             cut: BTreeSet::new(),
             last: BTreeMap::new(),
             lost: 0,
-            doubled: 0,
+            duplicated: 0,
             reordered: 0,
         }
     }
@@ -69,8 +69,8 @@ impl Network {
             *last = at;
         }
         let mut arrivals = vec![at];
-        if self.roll(conditions.double) {
-            self.doubled += 1;
+        if self.roll(conditions.duplicate) {
+            self.duplicated += 1;
             arrivals.push(at + self.random.i64(0..=conditions.max_delay_ms * 3));
         }
         arrivals

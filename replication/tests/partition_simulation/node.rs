@@ -7,7 +7,7 @@ use super::log::{Record, SimLog};
 
 /// A produced batch that has no result yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingBatch {
     pub(crate) base: u64,
     pub(crate) records: Vec<Record>,
     pub(crate) acks: Acks,
@@ -19,7 +19,7 @@ pub(crate) struct Node {
     pub(crate) log: SimLog,
     /// The process incarnation. Events of earlier incarnations are dropped.
     pub(crate) boot: u64,
-    pub(crate) up: bool,
+    pub(crate) is_up: bool,
     /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
     pub(crate) paused_until: i64,
@@ -29,7 +29,7 @@ pub(crate) struct Node {
     pub(crate) broker_epoch: Option<u64>,
     pub(crate) seen_version: u64,
     pub(crate) replica: Option<Replica>,
-    pub(crate) waiting: Vec<Waiting>,
+    pub(crate) waiting: Vec<PendingBatch>,
     /// The end offset and number of the write in flight.
     pub(crate) writing: Option<(u64, u64)>,
     pub(crate) disk_ms: i64,
@@ -41,7 +41,7 @@ pub(crate) struct Node {
     /// As a leader: the last session seen of each broker.
     pub(crate) sessions: Vec<Option<SessionId>>,
     /// The last epoch in which this incarnation was leader.
-    pub(crate) led: Option<u32>,
+    pub(crate) last_led_epoch: Option<u32>,
 }
 
 impl Node {
@@ -50,7 +50,7 @@ impl Node {
             id,
             log: SimLog::default(),
             boot: 1,
-            up: true,
+            is_up: true,
             clean: false,
             paused_until: 0,
             skew_ms,
@@ -64,7 +64,7 @@ impl Node {
             tick_at: None,
             session: None,
             sessions: vec![None; brokers as usize],
-            led: None,
+            last_led_epoch: None,
         }
     }
 
@@ -80,7 +80,7 @@ impl Node {
         } else {
             self.log.crash(torn);
         }
-        self.up = false;
+        self.is_up = false;
         self.clean = clean;
         self.boot += 1;
         self.broker_epoch = None;
@@ -91,11 +91,11 @@ impl Node {
         self.tick_at = None;
         self.session = None;
         self.sessions.fill(None);
-        self.led = None;
+        self.last_led_epoch = None;
     }
 
     /// Starts the replica after registration.
-    pub(crate) fn begin(
+    pub(crate) fn start_replica(
         &mut self,
         broker_epoch: u64,
         seen_version: u64,

@@ -5,29 +5,29 @@ use millrace_replication::partition::planted::{Planted, plant};
 use super::{Violation, run};
 
 /// A planted fault must be detected within this many histories.
-const UNTIL_CAUGHT: u64 = 1_500;
+const MAX_HISTORIES: u64 = 1_500;
 
 /// Returns the first violation with this fault planted.
-fn caught(fault: Planted) -> String {
+fn first_violation(fault: Planted) -> String {
     plant(Some(fault));
-    let found = (0..UNTIL_CAUGHT).find_map(|seed| Some((seed, run(seed).err()?)));
+    let found = (0..MAX_HISTORIES).find_map(|seed| Some((seed, run(seed).err()?)));
     plant(None);
-    let Some((seed, Violation(what))) = found else {
-        panic!("{fault:?} stays unnoticed in {UNTIL_CAUGHT} histories");
+    let Some((seed, Violation(message))) = found else {
+        panic!("{fault:?} stays unnoticed in {MAX_HISTORIES} histories");
     };
-    println!("{fault:?}: seed {seed}: {what}");
+    println!("{fault:?}: seed {seed}: {message}");
     assert!(
         run(seed).is_ok(),
         "seed {seed} fails without {fault:?} as well"
     );
-    what
+    message
 }
 
 macro_rules! noticed {
     ($($test:ident: $fault:ident, $($what:literal)|+;)*) => {$(
         #[test]
         fn $test() {
-            let what = caught(Planted::$fault);
+            let what = first_violation(Planted::$fault);
             assert!([$($what),+].iter().any(|part| what.contains(part)), "{what}");
         }
     )*};

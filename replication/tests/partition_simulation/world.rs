@@ -10,12 +10,12 @@ use millrace_replication::partition::{
     Watermark,
 };
 
-use super::checker::{Checked, Checker, Violation, ensure};
+use super::checker::{CheckResult, Checker, Violation, ensure};
 use super::controller::{Controller, Image};
 use super::faults::{CHOICES, Counts, Fault};
-use super::log::{Record, runs};
+use super::log::{Record, epoch_starts};
 use super::network::{Address, CONTROLLER, Network, NetworkConditions, QUIET};
-use super::node::{Node, Waiting};
+use super::node::{Node, PendingBatch};
 
 /// The duration of the fault phase.
 const CHAOS_MS: i64 = 5_000;
@@ -102,7 +102,7 @@ enum Event {
         one: u32,
         other: u32,
     },
-    Beat(u32),
+    Heartbeat(u32),
     ControllerTick,
     Produce,
     Consume,
@@ -184,13 +184,13 @@ impl World {
             random,
         };
         for id in 0..brokers {
-            world.after(1, Event::Beat(id));
+            world.schedule_after(1, Event::Heartbeat(id));
         }
-        world.after(1, Event::ControllerTick);
-        world.after(20, Event::Produce);
-        world.after(25, Event::Consume);
-        world.after(300, Event::Fault);
-        world.after(CHAOS_MS, Event::Heal);
+        world.schedule_after(1, Event::ControllerTick);
+        world.schedule_after(20, Event::Produce);
+        world.schedule_after(25, Event::Consume);
+        world.schedule_after(300, Event::Fault);
+        world.schedule_after(CHAOS_MS, Event::Heal);
         world
     }
 
@@ -215,7 +215,8 @@ impl World {
         }
         self.check_healed()?;
         self.faults.add(Fault::LostMessage, self.network.lost);
-        self.faults.add(Fault::DoubledMessage, self.network.doubled);
+        self.faults
+            .add(Fault::DuplicatedMessage, self.network.duplicated);
         self.faults
             .add(Fault::ReorderedMessage, self.network.reordered);
         Ok(Report {
@@ -227,10 +228,10 @@ impl World {
         })
     }
 
-    fn step(&mut self, event: Event) -> Checked {
+    fn step(&mut self, event: Event) -> CheckResult {
         match event {
             Event::Deliver { from, to, payload } => return self.deliver(from, to, payload),
-            Event::Written { node, boot, number } if self.is_boot(node, boot) => {
+            Event::Written { node, boot, number } if self.is_current_boot(node, boot) => {
                 return self.written(node, number);
             }
             Event::Cut {
@@ -238,8 +239,8 @@ impl World {
                 boot,
                 to,
                 reset,
-            } if self.is_boot(node, boot) => {
-                self.note(|| format!("broker {node}: log cut to {to}"));
+            } if self.is_current_boot(node, boot) => {
+                self.record_trace(|| format!("broker {node}: log cut to {to}"));
                 self.checker.cut(node, to);
                 let log = &mut self.node(node).log;
                 match reset {
@@ -257,31 +258,34 @@ impl World {
                 session,
                 from,
                 watermark,
-            } if self.is_boot(node, boot) => {
+            } if self.is_current_boot(node, boot) => {
                 return self.read(node, (to, session), from, watermark);
             }
-            Event::Tick { node, boot, at } if self.is_boot(node, boot) => {
+            Event::Tick { node, boot, at } if self.is_current_boot(node, boot) => {
                 if self.node(node).tick_at == Some(at) {
                     self.node(node).tick_at = None;
                     return self.input(node, Input::Tick);
                 }
             }
-            Event::AlterTimeout { node, boot, id } if self.is_boot(node, boot) => {
+            Event::AlterTimeout { node, boot, id } if self.is_current_boot(node, boot) => {
                 let response = AlterResponse::Unknown;
-                return self.input(node, Input::Leader(LeaderInput::Answered { id, response }));
+                return self.input(
+                    node,
+                    Input::Leader(LeaderInput::ProposalResponse { id, response }),
+                );
             }
             Event::StreamLost { one, other } => return self.stream_lost(one, other),
-            Event::Beat(node) => self.beat(node),
+            Event::Heartbeat(node) => self.heartbeat(node),
             Event::ControllerTick => {
                 self.controller.tick(self.now);
-                self.after(CONTROLLER_TICK_MS, Event::ControllerTick);
+                self.schedule_after(CONTROLLER_TICK_MS, Event::ControllerTick);
             }
             Event::Produce => return self.produce(),
             Event::Consume => return self.consume(),
             Event::Fault => return self.fault(),
             Event::Restart(node) => {
-                self.note(|| format!("broker {node} starts"));
-                self.node(node).up = true;
+                self.record_trace(|| format!("broker {node} starts"));
+                self.node(node).is_up = true;
             }
             Event::HealLink { from, to } => {
                 self.network.cut.remove(&(from, to));
@@ -301,16 +305,16 @@ impl World {
     // Brokers.
 
     /// Passes an input to a replica and applies all resulting effects.
-    fn input(&mut self, id: u32, input: Input) -> Checked {
+    fn input(&mut self, id: u32, input: Input) -> CheckResult {
         self.input_with(id, input, &[])
     }
 
-    fn input_with(&mut self, id: u32, input: Input, frames: &[Record]) -> Checked {
+    fn input_with(&mut self, id: u32, input: Input, frames: &[Record]) -> CheckResult {
         let mut inputs = VecDeque::from([input]);
         let mut frames = frames;
         let mut effects = Vec::new();
         while let Some(input) = inputs.pop_front() {
-            self.note(|| format!("broker {id} <- {input:?}"));
+            self.record_trace(|| format!("broker {id} <- {input:?}"));
             let now = self.now;
             let node = self.node(id);
             let clock = node.clock(now);
@@ -319,7 +323,7 @@ impl World {
             };
             replica.handle(clock, input, &mut effects);
             for effect in effects.drain(..) {
-                self.note(|| format!("broker {id}    -> {effect:?}"));
+                self.record_trace(|| format!("broker {id}    -> {effect:?}"));
                 self.effect(id, effect, frames, &mut inputs)?;
             }
             frames = &[];
@@ -334,7 +338,7 @@ impl World {
         effect: Effect,
         frames: &[Record],
         inputs: &mut VecDeque<Input>,
-    ) -> Checked {
+    ) -> CheckResult {
         let boot = self.nodes[id as usize].boot;
         match effect {
             Effect::HighWatermark(Offset(watermark)) => {
@@ -378,7 +382,7 @@ impl World {
                     boot,
                     id: proposed,
                 };
-                self.after(ALTER_TIMEOUT_MS, timeout);
+                self.schedule_after(ALTER_TIMEOUT_MS, timeout);
             }
             Effect::Send {
                 to,
@@ -407,7 +411,7 @@ impl World {
                     from,
                     watermark,
                 };
-                self.after(wait, read);
+                self.schedule_after(wait, read);
             }
             Effect::Resign => return Err(Violation(format!("broker {id} resigns"))),
             Effect::Pull { to, message } => {
@@ -435,7 +439,7 @@ impl World {
     fn cut(&mut self, node: u32, to: u64, reset: bool) {
         let boot = self.node(node).boot;
         let wait = self.node(node).disk_ms;
-        self.after(
+        self.schedule_after(
             wait,
             Event::Cut {
                 node,
@@ -447,15 +451,15 @@ impl World {
     }
 
     /// Acknowledges batches and sets the broker's timer after each input.
-    fn settle(&mut self, id: u32) -> Checked {
+    fn settle(&mut self, id: u32) -> CheckResult {
         let node = &mut self.nodes[id as usize];
         let Some(replica) = &node.replica else {
             return Ok(());
         };
         if let Some(leader) = replica.as_leader() {
-            if node.led != Some(leader.epoch().0) {
-                node.led = Some(leader.epoch().0);
-                self.checker.leads(id, leader.epoch().0)?;
+            if node.last_led_epoch != Some(leader.epoch().0) {
+                node.last_led_epoch = Some(leader.epoch().0);
+                self.checker.record_leader(id, leader.epoch().0)?;
             }
             let waiting = std::mem::take(&mut node.waiting);
             for batch in waiting {
@@ -487,11 +491,11 @@ impl World {
         if node.writing.is_none() && node.log.durable() < node.log.end() {
             node.writing = Some((node.log.end(), number));
             if is_sure {
-                node.log.writes_surely();
+                node.log.start_reserved_write();
             }
             let (boot, wait) = (node.boot, node.disk_ms + slow);
             self.writes += 1;
-            self.after(
+            self.schedule_after(
                 wait,
                 Event::Written {
                     node: id,
@@ -502,16 +506,19 @@ impl World {
         }
     }
 
-    fn written(&mut self, id: u32, number: u64) -> Checked {
+    fn written(&mut self, id: u32, number: u64) -> CheckResult {
         let now = self.now;
         let node = &mut self.nodes[id as usize];
-        let Some((end, _)) = node.writing.filter(|(_, of)| *of == number) else {
+        let Some((end, _)) = node
+            .writing
+            .filter(|(_, write_number)| *write_number == number)
+        else {
             return Ok(());
         };
         node.writing = None;
         let before = node.log.durable();
-        if now < node.disk_full_until && !node.log.is_sure_of(end) {
-            node.log.cut_unwritten();
+        if now < node.disk_full_until && !node.log.is_reserved(end) {
+            node.log.truncate_unwritten();
             let end = node.log.end();
             node.waiting.retain(|batch| batch.base < end);
         } else {
@@ -529,13 +536,13 @@ impl World {
         (to, session): (u32, SessionId),
         from: u64,
         watermark: Watermark,
-    ) -> Checked {
+    ) -> CheckResult {
         let node = &self.nodes[id as usize];
-        let leads = node
+        let is_leader = node
             .replica
             .as_ref()
             .is_some_and(|replica| replica.as_leader().is_some());
-        if !leads || node.sessions[to as usize] != Some(session) {
+        if !is_leader || node.sessions[to as usize] != Some(session) {
             return Ok(());
         }
         let follower = BrokerId(to);
@@ -553,7 +560,7 @@ impl World {
         let header = FramesHeader {
             base: Offset(from),
             end: Offset(next),
-            epochs: runs(&records, from),
+            epochs: epoch_starts(&records, from),
             watermark,
         };
         let message = LeaderMessage::Frames(header);
@@ -567,10 +574,10 @@ impl World {
         self.input(id, Input::Leader(input))
     }
 
-    fn beat(&mut self, id: u32) {
-        self.after(HEARTBEAT_MS, Event::Beat(id));
+    fn heartbeat(&mut self, id: u32) {
+        self.schedule_after(HEARTBEAT_MS, Event::Heartbeat(id));
         let node = self.node(id);
-        if node.up {
+        if node.is_up {
             let payload = match node.broker_epoch {
                 Some(broker_epoch) => Payload::Heartbeat {
                     broker_epoch,
@@ -590,7 +597,7 @@ impl World {
     fn send(&mut self, from: Address, to: Address, payload: &Payload) {
         let arrivals = self.network.arrivals(from, to, self.now);
         if arrivals.is_empty() {
-            self.note(|| format!("lost, {from} to {to}: {payload:?}"));
+            self.record_trace(|| format!("lost, {from} to {to}: {payload:?}"));
             self.lose_stream(from, to);
         }
         for at in arrivals {
@@ -601,26 +608,26 @@ impl World {
 
     /// A lost message breaks the stream between two brokers, which both notice later.
     fn lose_stream(&mut self, from: Address, to: Address) {
-        let (one, other) = (from.min(to), from.max(to));
-        if other != CONTROLLER && self.lost_streams.insert((one, other)) {
+        let (node, other) = (from.min(to), from.max(to));
+        if other != CONTROLLER && self.lost_streams.insert((node, other)) {
             let wait = self.random.i64(50..200);
-            self.after(wait, Event::StreamLost { one, other });
+            self.schedule_after(wait, Event::StreamLost { one: node, other });
         }
     }
 
-    fn stream_lost(&mut self, one: u32, other: u32) -> Checked {
-        self.lost_streams.remove(&(one, other));
+    fn stream_lost(&mut self, endpoint: u32, other: u32) -> CheckResult {
+        self.lost_streams.remove(&(endpoint, other));
         self.faults.add(Fault::LostStream, 1);
-        for (leader, follower) in [(one, other), (other, one)] {
+        for (leader, follower) in [(endpoint, other), (other, endpoint)] {
             let node = self.node(follower);
-            let follows = node
+            let is_follower = node
                 .replica
                 .as_ref()
                 .is_some_and(|replica| match replica.role() {
                     Role::Follower(role) => role.leader() == BrokerId(leader),
                     Role::Leader(_) | Role::Idle(_) => false,
                 });
-            if let Some(session) = node.session.filter(|_| follows) {
+            if let Some(session) = node.session.filter(|_| is_follower) {
                 let input = FollowerInput::StreamLost(session);
                 self.input(follower, Input::Follower(input))?;
             }
@@ -634,13 +641,13 @@ impl World {
         Ok(())
     }
 
-    fn deliver(&mut self, from: Address, to: Address, payload: Payload) -> Checked {
+    fn deliver(&mut self, from: Address, to: Address, payload: Payload) -> CheckResult {
         if to == CONTROLLER {
             self.notify_controller(from, payload);
             return Ok(());
         }
         let node = &mut self.nodes[to as usize];
-        if !node.up {
+        if !node.is_up {
             self.lose_stream(from, to);
             return Ok(());
         }
@@ -650,31 +657,34 @@ impl World {
             {
                 // Part of a torn write may be there.
                 self.checker.became_durable(to, 0, &node.log)?;
-                node.begin(broker_epoch, 0, self.settings.clone());
+                node.start_replica(broker_epoch, 0, self.settings.clone());
             }
             Payload::Image(image) => {
-                let known = node
+                let registration = node
                     .broker_epoch
                     .zip(image.broker_statuses.get(&BrokerId(to)));
-                let mine = known
+                let is_current_epoch = registration
                     .is_some_and(|(broker_epoch, status)| status.broker_epoch.0 == broker_epoch);
-                if mine && image.version > node.seen_version {
+                if is_current_epoch && image.version > node.seen_version {
                     node.seen_version = image.version;
                     self.input(to, Input::BrokerStatuses(image.broker_statuses))?;
                     self.input(to, Input::Assigned(image.assignment))?;
                 }
             }
             Payload::Altered { boot, id, response } if boot == node.boot => {
-                return self.input(to, Input::Leader(LeaderInput::Answered { id, response }));
+                return self.input(
+                    to,
+                    Input::Leader(LeaderInput::ProposalResponse { id, response }),
+                );
             }
             Payload::ToLeader(message) => {
                 if node.replica.is_none() {
                     self.lose_stream(from, to);
                     return Ok(());
                 }
-                let seen = &mut node.sessions[from as usize];
+                let last_session = &mut node.sessions[from as usize];
                 if matches!(message, FollowerMessage::Subscribe { .. }) {
-                    *seen = (*seen).max(Some(message.session()));
+                    *last_session = (*last_session).max(Some(message.session()));
                 }
                 let from = BrokerId(from);
                 return self.input(to, Input::FromFollower { from, message });
@@ -721,7 +731,7 @@ impl World {
                 proposal,
             } => {
                 let response = self.controller.alter(from, broker_epoch, &proposal);
-                self.note(|| format!("controller: {proposal:?} of {from}: {response:?}"));
+                self.record_trace(|| format!("controller: {proposal:?} of {from}: {response:?}"));
                 let id = proposal.id;
                 self.send(CONTROLLER, from, &Payload::Altered { boot, id, response });
             }
@@ -734,7 +744,7 @@ impl World {
         if self.controller.version > self.announced {
             self.announced = self.controller.version;
             let image = self.controller.image();
-            self.note(|| format!("controller: {:?}", image.assignment));
+            self.record_trace(|| format!("controller: {:?}", image.assignment));
             for id in 0..self.brokers() {
                 self.send(CONTROLLER, id, &Payload::Image(image.clone()));
             }
@@ -746,25 +756,25 @@ impl World {
     /// Returns one of the brokers that consider themselves leader.
     fn a_leader(&mut self) -> Option<u32> {
         let now = self.now;
-        let leads = |node: &&Node| {
+        let is_leader = |node: &&Node| {
             let replica = node.replica.as_ref();
             node.paused_until <= now && replica.is_some_and(|replica| replica.as_leader().is_some())
         };
         let leaders: Vec<u32> = self
             .nodes
             .iter()
-            .filter(leads)
+            .filter(is_leader)
             .map(|node| node.id)
             .collect();
         (!leaders.is_empty()).then(|| leaders[self.random.usize(0..leaders.len())])
     }
 
-    fn produce(&mut self) -> Checked {
+    fn produce(&mut self) -> CheckResult {
         if self.now > CHAOS_MS + HEAL_MS - QUIET_MS {
             return Ok(());
         }
         let wait = self.random.i64(2..=16);
-        self.after(wait, Event::Produce);
+        self.schedule_after(wait, Event::Produce);
         let Some(id) = self.a_leader() else {
             return Ok(());
         };
@@ -791,19 +801,19 @@ impl World {
         };
         let records: Vec<Record> = (first..first + count).map(record).collect();
         node.log.append(&records);
-        node.waiting.push(Waiting {
+        node.waiting.push(PendingBatch {
             base,
             records,
             acks,
         });
-        self.note(|| format!("broker {id}: {count} records appended at {base}, {acks:?}"));
+        self.record_trace(|| format!("broker {id}: {count} records appended at {base}, {acks:?}"));
         self.write(id);
         let ends = self.node(id).log.ends();
         self.input(id, Input::Log(ends))
     }
 
-    fn consume(&mut self) -> Checked {
-        self.after(12, Event::Consume);
+    fn consume(&mut self) -> CheckResult {
+        self.schedule_after(12, Event::Consume);
         let Some(id) = self.a_leader() else {
             return Ok(());
         };
@@ -827,30 +837,30 @@ impl World {
 
     // Faults.
 
-    fn fault(&mut self) -> Checked {
+    fn fault(&mut self) -> CheckResult {
         if self.now >= CHAOS_MS - 200 {
             return Ok(());
         }
         let wait = self.random.i64(20..350);
-        self.after(wait, Event::Fault);
+        self.schedule_after(wait, Event::Fault);
         let fault = CHOICES[self.random.usize(0..CHOICES.len())];
         let id = self.random.u32(0..self.brokers());
         let until = self.now + self.random.i64(50..900);
-        self.note(|| format!("fault: {fault:?}, broker {id}, until {until}"));
+        self.record_trace(|| format!("fault: {fault:?}, broker {id}, until {until}"));
         self.faults.add(fault, 1);
         match fault {
             Fault::Crash => self.stop(id, false, 0, until),
             Fault::TornCrash => {
-                let survives = self.random.usize(1..4);
-                self.stop(id, false, survives, until);
+                let surviving = self.random.usize(1..4);
+                self.stop(id, false, surviving, until);
             }
             Fault::CleanRestart => self.stop(id, true, 0, until),
             Fault::Pause => self.node(id).paused_until = until,
             Fault::OneWayCut => self.cut_link(id, false, until),
             Fault::TwoWayCut => self.cut_link(id, true, until),
             Fault::CutFromController => {
-                let both = self.random.bool();
-                self.cut_pair((id, CONTROLLER), both, until);
+                let is_two_way = self.random.bool();
+                self.cut_pair((id, CONTROLLER), is_two_way, until);
             }
             Fault::SlowDisk => self.node(id).disk_ms = self.random_disk_ms(),
             Fault::FullDisk => self.node(id).disk_full_until = until,
@@ -858,7 +868,7 @@ impl World {
                 self.network.conditions = NetworkConditions {
                     max_delay_ms: self.random.i64(5..120),
                     loss: self.random.u32(0..60),
-                    double: self.random.u32(0..200),
+                    duplicate: self.random.u32(0..200),
                     reorder: self.random.u32(0..100),
                 };
                 self.schedule(until, Event::EndFaults);
@@ -868,7 +878,7 @@ impl World {
             }
             Fault::Deletion => return self.delete_records(),
             Fault::LostMessage
-            | Fault::DoubledMessage
+            | Fault::DuplicatedMessage
             | Fault::ReorderedMessage
             | Fault::LostStream => {}
         }
@@ -883,7 +893,7 @@ impl World {
     }
 
     fn stop(&mut self, id: u32, clean: bool, torn: usize, until: i64) {
-        if !self.node(id).up {
+        if !self.node(id).is_up {
             return;
         }
         self.checker.cut(id, 0);
@@ -896,18 +906,18 @@ impl World {
         self.schedule(until, Event::Restart(id));
     }
 
-    fn cut_link(&mut self, id: u32, both: bool, until: i64) {
+    fn cut_link(&mut self, id: u32, is_two_way: bool, until: i64) {
         let other = (id + self.random.u32(1..self.brokers())) % self.brokers();
-        self.cut_pair((id, other), both, until);
+        self.cut_pair((id, other), is_two_way, until);
     }
 
-    fn cut_pair(&mut self, (one, other): (Address, Address), both: bool, until: i64) {
-        let back = both.then_some((other, one));
-        let forth = match self.random.bool() {
-            true => (one, other),
-            false => (other, one),
+    fn cut_pair(&mut self, (node, other): (Address, Address), is_two_way: bool, until: i64) {
+        let reverse = is_two_way.then_some((other, node));
+        let forward = match self.random.bool() {
+            true => (node, other),
+            false => (other, node),
         };
-        for (from, to) in [Some(forth), back, both.then_some((one, other))]
+        for (from, to) in [Some(forward), reverse, is_two_way.then_some((node, other))]
             .into_iter()
             .flatten()
         {
@@ -916,7 +926,7 @@ impl World {
         }
     }
 
-    fn delete_records(&mut self) -> Checked {
+    fn delete_records(&mut self) -> CheckResult {
         let Some(id) = self.a_leader() else {
             return Ok(());
         };
@@ -933,11 +943,11 @@ impl World {
     }
 
     fn heal(&mut self) {
-        self.note(|| "all faults end".to_owned());
+        self.record_trace(|| "all faults end".to_owned());
         self.network.conditions = QUIET;
         self.network.cut.clear();
         for node in &mut self.nodes {
-            node.up = true;
+            node.is_up = true;
             node.paused_until = self.now;
             node.disk_ms = 2;
             node.disk_full_until = 0;
@@ -947,29 +957,29 @@ impl World {
 
     // Global checks.
 
-    fn check_candidates(&mut self) -> Checked {
+    fn check_candidates(&mut self) -> CheckResult {
         self.steps += 1;
         let in_full = self.steps.is_multiple_of(256);
         let candidates = self.controller.in_sync.union(&self.controller.eligible);
         for id in candidates {
             let log = &self.nodes[*id as usize].log;
             match in_full {
-                true => self.checker.candidate_in_full(*id, log)?,
-                false => self.checker.candidate(*id, log)?,
+                true => self.checker.check_candidate_records(*id, log)?,
+                false => self.checker.check_candidate(*id, log)?,
             }
         }
         Ok(())
     }
 
-    fn check_healed(&mut self) -> Checked {
+    fn check_healed(&mut self) -> CheckResult {
         let (_, before) = self.healed.expect("faults have ended");
         ensure!(
             self.checker.acknowledged > before,
             "nothing was acknowledged since faults ended"
         );
-        let everyone: BTreeSet<u32> = (0..self.brokers()).collect();
+        let all_brokers: BTreeSet<u32> = (0..self.brokers()).collect();
         ensure!(
-            self.controller.in_sync == everyone,
+            self.controller.in_sync == all_brokers,
             "only {:?} are in sync after faults ended",
             self.controller.in_sync
         );
@@ -984,7 +994,7 @@ impl World {
                 node.log.ends(),
                 replica.high_watermark()
             );
-            self.checker.candidate_in_full(node.id, &node.log)?;
+            self.checker.check_candidate_records(node.id, &node.log)?;
         }
         ensure!(
             self.position == end,
@@ -996,7 +1006,7 @@ impl World {
 
     // Time.
 
-    fn after(&mut self, wait: i64, event: Event) {
+    fn schedule_after(&mut self, wait: i64, event: Event) {
         self.schedule(self.now + wait, event);
     }
 
@@ -1018,15 +1028,15 @@ impl World {
             | Event::Read { node, .. }
             | Event::Tick { node, .. }
             | Event::AlterTimeout { node, .. }
-            | Event::Beat(node) => paused(*node),
+            | Event::Heartbeat(node) => paused(*node),
             Event::StreamLost { one, other } => paused(*one).max(paused(*other)),
             _ => None,
         }
     }
 
-    fn is_boot(&self, id: u32, boot: u64) -> bool {
+    fn is_current_boot(&self, id: u32, boot: u64) -> bool {
         let node = &self.nodes[id as usize];
-        node.up && node.boot == boot
+        node.is_up && node.boot == boot
     }
 
     fn node(&mut self, id: u32) -> &mut Node {
@@ -1037,7 +1047,7 @@ impl World {
         u32::try_from(self.nodes.len()).unwrap()
     }
 
-    fn note(&mut self, line: impl FnOnce() -> String) {
+    fn record_trace(&mut self, line: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             trace.push(format!("{:>6}  {}", self.now, line()));
         }

@@ -21,7 +21,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn leads(&mut self, node: BrokerId, term: Term) -> Result<(), String> {
+    pub(crate) fn record_leader(&mut self, node: BrokerId, term: Term) -> Result<(), String> {
         match self.leaders.insert(term, node) {
             Some(other) if other != node => Err(format!("{other} and {node} lead in term {term}")),
             _ => Ok(()),
@@ -36,11 +36,11 @@ impl Checks {
         outcome: &str,
     ) -> Result<(), String> {
         match self.history.get(&entry.index) {
-            Some((known, _)) if known != entry => Err(format!(
-                "{node} applied {entry:?}, another node had {known:?} there"
+            Some((recorded, _)) if recorded != entry => Err(format!(
+                "{node} applied {entry:?}, another node had {recorded:?} there"
             )),
-            Some((_, known)) if known != outcome => Err(format!(
-                "{node} came to {outcome} by entry {}, another node to {known}",
+            Some((_, recorded)) if recorded != outcome => Err(format!(
+                "{node} came to {outcome} by entry {}, another node to {recorded}",
                 entry.index
             )),
             Some(_) => Ok(()),
@@ -49,8 +49,8 @@ impl Checks {
                 entry.index
             )),
             None => {
-                let known = (entry.clone(), outcome.to_owned());
-                self.history.insert(entry.index, known);
+                let recorded = (entry.clone(), outcome.to_owned());
+                self.history.insert(entry.index, recorded);
                 Ok(())
             }
         }
@@ -108,10 +108,10 @@ impl Checks {
             let min = after.min_in_sync(topic);
             let unclean = after.allows_unclean_leader(topic) || is_unclean(command);
             for (log, now) in topic.logs() {
-                if let Some(was) = before.partition(log) {
-                    changed(log, was, now)?;
-                    if !unclean && now.leader != was.leader {
-                        clean(log, was, now, command)?;
+                if let Some(previous) = before.partition(log) {
+                    check_change(log, previous, now)?;
+                    if !unclean && now.leader != previous.leader {
+                        check_clean_election(log, previous, now, command)?;
                     }
                 }
                 if now.eligible.len() > now.replicas.len()
@@ -121,7 +121,7 @@ impl Checks {
                         "{log} has eligible replicas beside a full set: {now:?}"
                     ));
                 }
-                serving(log, after, now)?;
+                check_unfenced(log, after, now)?;
             }
         }
         if let (Command::AlterPartitions { partitions, .. }, Some(applied)) = (command, applied)
@@ -132,12 +132,12 @@ impl Checks {
                     continue;
                 }
                 self.accepted += 1;
-                let was = before.partition(alter.log).expect("it was changed");
-                if (was.partition_epoch, was.leader_epoch)
+                let previous = before.partition(alter.log).expect("it was changed");
+                if (previous.partition_epoch, previous.leader_epoch)
                     != (alter.partition_epoch, alter.leader_epoch)
                 {
                     return Err(format!(
-                        "a stale in-sync set was accepted: {alter:?} on {was:?}"
+                        "a stale in-sync set was accepted: {alter:?} on {previous:?}"
                     ));
                 }
             }
@@ -151,14 +151,14 @@ fn is_unclean(command: &Command) -> bool {
     matches!(command, Command::ElectLeaders { kind, .. } if *kind == unclean)
 }
 
-fn changed(log: LogId, was: &Partition, now: &Partition) -> Result<(), String> {
+fn check_change(log: LogId, previous: &Partition, now: &Partition) -> Result<(), String> {
     now.check().map_err(|fault| format!("{log}: {fault}"))?;
-    let next = PartitionEpoch(was.partition_epoch.0 + 1);
-    let is_same = was == now;
+    let next = PartitionEpoch(previous.partition_epoch.0 + 1);
+    let is_same = previous == now;
     if !is_same && now.partition_epoch != next {
-        return Err(format!("{log} changed from {was:?} to {now:?}"));
+        return Err(format!("{log} changed from {previous:?} to {now:?}"));
     }
-    if now.leader != was.leader && now.leader_epoch <= was.leader_epoch {
+    if now.leader != previous.leader && now.leader_epoch <= previous.leader_epoch {
         return Err(format!(
             "{log} has another leader in the same epoch: {now:?}"
         ));
@@ -167,7 +167,12 @@ fn changed(log: LogId, was: &Partition, now: &Partition) -> Result<(), String> {
 }
 
 /// Checks that a new leader was in sync, eligible or the previous leader.
-fn clean(log: LogId, was: &Partition, now: &Partition, command: &Command) -> Result<(), String> {
+fn check_clean_election(
+    log: LogId,
+    previous: &Partition,
+    now: &Partition,
+    command: &Command,
+) -> Result<(), String> {
     let Some(leader) = now.leader else {
         return Ok(());
     };
@@ -176,18 +181,20 @@ fn clean(log: LogId, was: &Partition, now: &Partition, command: &Command) -> Res
     if partitions.iter().any(|alter| {
         alter.log == log && alter.in_sync.iter().any(|member| member.broker == leader)
     }));
-    let is_clean = was.in_sync.contains(&leader)
+    let is_clean = previous.in_sync.contains(&leader)
         || proposed
-        || was.eligible.contains(&leader)
-        || (was.last_leader == Some(leader) && was.in_sync.is_empty() && now.eligible.is_empty());
+        || previous.eligible.contains(&leader)
+        || (previous.last_leader == Some(leader)
+            && previous.in_sync.is_empty()
+            && now.eligible.is_empty());
     match is_clean {
         true => Ok(()),
-        false => Err(format!("{log} elected {leader} from {was:?}")),
+        false => Err(format!("{log} elected {leader} from {previous:?}")),
     }
 }
 
 /// Checks that no fenced broker is leader or in the ISR.
-fn serving(log: LogId, cluster: &Cluster, now: &Partition) -> Result<(), String> {
+fn check_unfenced(log: LogId, cluster: &Cluster, now: &Partition) -> Result<(), String> {
     let is_fenced = |broker: &&BrokerId| {
         cluster
             .broker(**broker)

@@ -14,7 +14,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn holding(durable: Recovered) -> Self {
+    pub(crate) fn with_state(durable: Recovered) -> Self {
         Self {
             durable,
             ..Self::default()
@@ -50,12 +50,12 @@ impl Disk {
             if random.bool() {
                 // A torn write keeps a prefix of its parts.
                 let parts = 2 + write.entries.len();
-                let kept = random.usize(0..=parts);
-                write.entries.truncate(kept.saturating_sub(2));
-                if kept < 2 {
+                let surviving = random.usize(0..=parts);
+                write.entries.truncate(surviving.saturating_sub(2));
+                if surviving < 2 {
                     write.snapshot = None;
                 }
-                if kept < 1 {
+                if surviving < 1 {
                     write.hard_state = None;
                 }
                 self.store(write);

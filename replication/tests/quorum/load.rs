@@ -20,20 +20,20 @@ pub(crate) fn command(image: &Cluster, random: &mut fastrand::Rng) -> Command {
         };
     }
     let broker = BrokerId(random.u32(1..=BROKERS));
-    let Some(known) = image.broker(broker) else {
+    let Some(registered) = image.broker(broker) else {
         return Command::Register(registration(broker, None, random));
     };
-    let epoch = known.epoch;
+    let epoch = registered.epoch;
     let logs: Vec<LogId> = image
         .topics()
         .flat_map(|topic| topic.logs().map(|(log, _)| log))
         .collect();
     match random.u32(0..100) {
-        0..=9 if known.state == BrokerState::Fenced => {
+        0..=9 if registered.state == BrokerState::Fenced => {
             let clean_from = random.bool().then_some(epoch);
             Command::Register(registration(broker, clean_from, random))
         }
-        0..=24 if known.state == BrokerState::Fenced => Command::Unfence { broker, epoch },
+        0..=24 if registered.state == BrokerState::Fenced => Command::Unfence { broker, epoch },
         0..=9 => Command::Fence { broker, epoch },
         10..=12 => Command::BeginShutdown { broker, epoch },
         13..=14 => Command::AllocateProducerIds { broker, epoch },
@@ -112,7 +112,7 @@ fn alter(image: &Cluster, log: LogId, random: &mut fastrand::Rng) -> Command {
         broker,
         epoch: image
             .broker(broker)
-            .map_or(BrokerEpoch(0), |known| known.epoch),
+            .map_or(BrokerEpoch(0), |registered| registered.epoch),
     };
     let mut in_sync = vec![member(broker)];
     for replica in &partition.replicas {
@@ -134,7 +134,7 @@ fn alter(image: &Cluster, log: LogId, random: &mut fastrand::Rng) -> Command {
     };
     let epoch = image
         .broker(broker)
-        .map_or(BrokerEpoch(0), |known| known.epoch);
+        .map_or(BrokerEpoch(0), |registered| registered.epoch);
     let mut partitions = vec![alter.clone()];
     if random.u32(..8) == 0 {
         partitions.push(AlterPartition {

@@ -20,7 +20,7 @@ use millrace_replication::quorum::{
     Body, Effect, Input, Message, Quorum, QuorumSettings, Recovered,
 };
 
-use world::{Broken, Plan, World};
+use world::{DriverFault, Plan, World};
 
 fn seeds(default: std::ops::Range<u64>) -> std::ops::Range<u64> {
     let Ok(text) = std::env::var("MILLRACE_SEEDS") else {
@@ -30,7 +30,7 @@ fn seeds(default: std::ops::Range<u64>) -> std::ops::Range<u64> {
     from.parse().unwrap()..to.parse().unwrap()
 }
 
-fn all_hold(plan: impl Fn(u64) -> Plan, range: std::ops::Range<u64>) {
+fn assert_invariants(plan: impl Fn(u64) -> Plan, range: std::ops::Range<u64>) {
     let (mut commands, mut accepted, mut snapshots, mut crashes) = (0, 0, 0, 0);
     for seed in seeds(range) {
         let report = World::run(seed, plan(seed));
@@ -48,28 +48,28 @@ fn all_hold(plan: impl Fn(u64) -> Plan, range: std::ops::Range<u64>) {
 
 #[test]
 fn three_nodes() {
-    all_hold(|_| Plan::nodes(3), 0..150);
+    assert_invariants(|_| Plan::nodes(3), 0..150);
 }
 
 #[test]
 fn five_nodes() {
-    all_hold(|_| Plan::nodes(5), 1_000..1_080);
+    assert_invariants(|_| Plan::nodes(5), 1_000..1_080);
 }
 
 #[test]
 fn members_join_and_leave() {
-    all_hold(|_| Plan::nodes(3).with_members_changing(2), 2_000..2_120);
+    assert_invariants(|_| Plan::nodes(3).with_membership_changes(2), 2_000..2_120);
 }
 
 #[test]
 fn voters_change_automatically() {
-    all_hold(|_| Plan::nodes(3).with_automatic_voters(2), 3_000..3_120);
+    assert_invariants(|_| Plan::nodes(3).with_automatic_voters(2), 3_000..3_120);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_history() {
     for seed in [7, 8, 2_007] {
-        let plan = || Plan::nodes(3).with_members_changing(1);
+        let plan = || Plan::nodes(3).with_membership_changes(1);
         let first = World::run(seed, plan()).unwrap();
         assert_eq!(World::run(seed, plan()).unwrap(), first);
     }
@@ -104,7 +104,7 @@ fn voter(term: u64) -> Quorum {
 }
 
 #[test]
-fn a_voter_whose_disk_hangs_starts_one_election_and_no_more() {
+fn a_voter_whose_disk_hangs_starts_only_one_election() {
     let mut node = voter(0);
     (0..10).for_each(|_| campaign(&mut node, &[2, 3]));
     assert_eq!(node.status().term.0, 1);
@@ -138,13 +138,19 @@ fn is_caught(plan: impl Fn() -> Plan, seeds: u64) -> Option<String> {
 
 #[test]
 fn a_response_before_durability_is_caught() {
-    let caught = is_caught(|| Plan::nodes(3).broken(Broken::PersistsLater), 1_000);
+    let caught = is_caught(
+        || Plan::nodes(3).with_driver_fault(DriverFault::PersistsLater),
+        1_000,
+    );
     println!("{}", caught.expect("it is caught"));
 }
 
 #[test]
 fn a_vote_forgotten_in_a_crash_is_caught() {
-    let caught = is_caught(|| Plan::nodes(3).broken(Broken::ForgetsVote), 1_000);
+    let caught = is_caught(
+        || Plan::nodes(3).with_driver_fault(DriverFault::ForgetsVote),
+        1_000,
+    );
     println!("{}", caught.expect("it is caught"));
 }
 
@@ -187,7 +193,7 @@ mod planted {
 
     #[test]
     fn overlapping_membership_changes_are_caught() {
-        let plan = Plan::nodes(3).with_members_changing(2);
+        let plan = Plan::nodes(3).with_membership_changes(2);
         planted_is_caught(Planted::HastyMembership, plan, 5_000);
     }
 }

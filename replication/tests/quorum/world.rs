@@ -19,7 +19,7 @@ use crate::quorum::load;
 
 /// A planted fault in the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum DriverFault {
     /// A vote is lost in a crash.
     ForgetsVote,
     /// A write is reported as durable too early.
@@ -33,7 +33,7 @@ pub(crate) struct Plan {
     spares: u32,
     /// Whether the leader changes the membership automatically and brokers are decommissioned.
     has_automatic_voters: bool,
-    broken: Option<Broken>,
+    driver_fault: Option<DriverFault>,
 }
 
 impl Plan {
@@ -42,11 +42,11 @@ impl Plan {
             voters,
             spares: 0,
             has_automatic_voters: false,
-            broken: None,
+            driver_fault: None,
         }
     }
 
-    pub(crate) fn with_members_changing(self, spares: u32) -> Self {
+    pub(crate) fn with_membership_changes(self, spares: u32) -> Self {
         Self { spares, ..self }
     }
 
@@ -58,9 +58,12 @@ impl Plan {
         }
     }
 
-    pub(crate) fn broken(self, broken: Broken) -> Self {
-        let broken = Some(broken);
-        Self { broken, ..self }
+    pub(crate) fn with_driver_fault(self, driver_fault: DriverFault) -> Self {
+        let driver_fault = Some(driver_fault);
+        Self {
+            driver_fault,
+            ..self
+        }
     }
 }
 
@@ -105,7 +108,7 @@ pub(crate) struct World {
     /// Inputs to deliver after the current effects are applied.
     inbox: VecDeque<(BrokerId, Input)>,
     count: u64,
-    cut: BTreeSet<(BrokerId, BrokerId)>,
+    cut_links: BTreeSet<(BrokerId, BrokerId)>,
     crash_soon: Option<BrokerId>,
     checks: Checks,
     is_faulty: bool,
@@ -129,7 +132,7 @@ impl World {
         }
         world.settle()?;
         world.checks.at_the_end()?;
-        let ends = world.healthy()?;
+        let ends = world.check_converged()?;
         Ok(Report {
             commands: world.checks.acknowledgements(),
             accepted_in_sync_changes: world.checks.accepted,
@@ -148,7 +151,7 @@ impl World {
             election_timeout_ms,
             heartbeat_interval_ms: election_timeout_ms / 5 + 4,
             entries_per_snapshot: random.u64(5..60),
-            entries_kept: random.u64(0..20),
+            retained_entries: random.u64(0..20),
         };
         let mut world = Self {
             now: 0,
@@ -159,7 +162,7 @@ impl World {
             events: BinaryHeap::new(),
             inbox: VecDeque::new(),
             count: 0,
-            cut: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             crash_soon: None,
             checks: Checks::default(),
             is_faulty: true,
@@ -174,7 +177,7 @@ impl World {
                 false => Recovered::default(),
             };
             let node = Node {
-                disk: Disk::holding(recovered.clone()),
+                disk: Disk::with_state(recovered.clone()),
                 quorum: None,
                 incarnation: 0,
                 image: Cluster::default(),
@@ -203,13 +206,13 @@ impl World {
                 break;
             };
             self.now = at;
-            self.happen(event)?;
+            self.handle_event(event)?;
         }
         self.now = end;
         Ok(())
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), String> {
+    fn handle_event(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Deliver(bytes, to) => {
                 let message = Message::from_bytes(&bytes.into()).expect("it was encoded here");
@@ -269,7 +272,7 @@ impl World {
             for effect in effects {
                 self.execute(id, effect)?;
             }
-            self.plan_tick(id);
+            self.schedule_tick(id);
             if let Some(id) = self.crash_soon.take() {
                 let down_for = self.random.i64(1..10);
                 self.crash(id, down_for);
@@ -278,7 +281,7 @@ impl World {
         Ok(())
     }
 
-    fn plan_tick(&mut self, id: BrokerId) {
+    fn schedule_tick(&mut self, id: BrokerId) {
         let now = self.now;
         let node = self.node(id);
         let Some(quorum) = &node.quorum else {
@@ -310,7 +313,7 @@ impl World {
                 node.written_at = node.written_at.max(now + delay);
                 let (at, incarnation) = (node.written_at, node.incarnation);
                 self.after(at - now, Event::Written(id, incarnation));
-                if self.plan.broken == Some(Broken::PersistsLater) {
+                if self.plan.driver_fault == Some(DriverFault::PersistsLater) {
                     self.inbox.push_back((id, Input::Persisted(number)));
                 }
                 Ok(())
@@ -338,13 +341,13 @@ impl World {
                 self.node(id).image = image.map_err(|error| error.to_string())?;
                 Ok(())
             }
-            Effect::SnapshotWanted { index } => {
+            Effect::SnapshotRequested { index } => {
                 let data = self.node(id).image.to_snapshot().into();
                 self.inbox
                     .push_back((id, Input::SnapshotTaken { index, data }));
                 Ok(())
             }
-            Effect::BecameLeader { term } => self.checks.leads(id, term),
+            Effect::BecameLeader { term } => self.checks.record_leader(id, term),
             Effect::BecameFollower { .. } => Ok(()),
             Effect::Rejected { id, why: reason } => {
                 self.checks.rejected(id, &reason);
@@ -381,7 +384,7 @@ impl World {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(&bytes).as_ref(), Ok(message));
         let (from, to) = (message.from, message.to);
-        if !self.nodes.contains_key(&to) || self.cut.contains(&(from, to)) {
+        if !self.nodes.contains_key(&to) || self.cut_links.contains(&(from, to)) {
             return;
         }
         let copies = match self.is_faulty {
@@ -398,7 +401,7 @@ impl World {
     }
 
     fn start(&mut self, id: BrokerId, mut recovered: Recovered) -> Result<(), String> {
-        if self.plan.broken == Some(Broken::ForgetsVote) {
+        if self.plan.driver_fault == Some(DriverFault::ForgetsVote) {
             recovered.hard_state.vote = None;
         }
         let image = match recovered.snapshot.data.is_empty() {
@@ -413,7 +416,7 @@ impl World {
         node.image = image;
         node.tick_at = None;
         node.written_at = now.0;
-        self.plan_tick(id);
+        self.schedule_tick(id);
         Ok(())
     }
 
@@ -440,11 +443,15 @@ impl World {
     }
 
     fn leader(&self) -> Option<BrokerId> {
-        let leads = |(id, node): (&BrokerId, &Node)| {
+        let is_leader = |(id, node): (&BrokerId, &Node)| {
             let quorum = node.quorum.as_ref()?;
             (quorum.leader() == Some(*id)).then_some((quorum.status().term, *id))
         };
-        self.nodes.iter().filter_map(leads).max().map(|(_, id)| id)
+        self.nodes
+            .iter()
+            .filter_map(is_leader)
+            .max()
+            .map(|(_, id)| id)
     }
 
     fn fault(&mut self) -> Result<(), String> {
@@ -459,13 +466,13 @@ impl World {
             4..=5 => {
                 for other in self.nodes.keys().copied().collect::<Vec<_>>() {
                     match self.random.u32(..3) {
-                        0 => self.cut.insert((id, other)),
-                        1 => self.cut.insert((other, id)),
+                        0 => self.cut_links.insert((id, other)),
+                        1 => self.cut_links.insert((other, id)),
                         _ => false,
                     };
                 }
             }
-            6..=8 => self.cut.clear(),
+            6..=8 => self.cut_links.clear(),
             _ => {
                 if let Some(leader) = self.leader() {
                     self.input(leader, Input::TransferLeadership { to: id })?;
@@ -503,7 +510,9 @@ impl World {
         let voters = Voters::new(VoterSettings::default());
         match voters.next_step(Timestamp(self.now), &node.image, &status) {
             None => Ok(()),
-            Some(VoterStep::HandOver(to)) => self.input(leader, Input::TransferLeadership { to }),
+            Some(VoterStep::TransferLeadership(to)) => {
+                self.input(leader, Input::TransferLeadership { to })
+            }
             Some(VoterStep::Change(change)) => {
                 let id = self.number();
                 self.input(leader, Input::ChangeMembership { id, change })
@@ -523,10 +532,10 @@ impl World {
         let node = &self.nodes[&leader];
         let voters = node.quorum.as_ref().expect("it leads").status();
         let voters = voters.membership.voters;
-        let stays = |id: &BrokerId| node.image.broker(*id).is_none_or(|it| !it.cordoned);
-        let could = |it: &Broker| it.state == BrokerState::Active && !it.cordoned;
-        let could = node.image.brokers().any(could);
-        match could && !voters.iter().all(stays) {
+        let is_retained = |id: &BrokerId| node.image.broker(*id).is_none_or(|it| !it.cordoned);
+        let has_candidate = |it: &Broker| it.state == BrokerState::Active && !it.cordoned;
+        let has_candidate = node.image.brokers().any(has_candidate);
+        match has_candidate && !voters.iter().all(is_retained) {
             true => Err(format!(
                 "{voters:?} vote although some are to go: {}",
                 self.describe()
@@ -553,8 +562,8 @@ impl World {
             return Ok(());
         };
         // Use a possibly stale image.
-        let seen = self.pick();
-        let image = self.node(seen).image.clone();
+        let source = self.pick();
+        let image = self.node(source).image.clone();
         let command = match self.plan.has_automatic_voters && self.random.u32(..12) == 0 {
             true => load::cordon(&mut self.random),
             false => load::command(&image, &mut self.random),
@@ -568,7 +577,7 @@ impl World {
 
     fn heal(&mut self) -> Result<(), String> {
         self.is_faulty = false;
-        self.cut.clear();
+        self.cut_links.clear();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.restart(id)?;
         }
@@ -607,7 +616,7 @@ impl World {
     }
 
     /// Checks that all members have the same state, including every applied entry.
-    fn healthy(&mut self) -> Result<(Vec<u8>, Term), String> {
+    fn check_converged(&mut self) -> Result<(Vec<u8>, Term), String> {
         let leader = self.leader().ok_or("nobody leads")?;
         let status = self.nodes[&leader]
             .quorum

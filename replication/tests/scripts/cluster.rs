@@ -30,7 +30,7 @@ use super::Scripted;
 #[derive(Default)]
 pub(crate) struct Machine {
     pub(crate) state: Cluster,
-    drawn: u8,
+    generated_ids: u8,
 }
 
 impl Scripted for Machine {
@@ -45,11 +45,11 @@ impl Scripted for Machine {
                 };
                 return moves.iter().map(line).collect();
             }
-            [what @ ("drains" | "widenings"), max] => {
+            [kind @ ("drains" | "widenings"), max] => {
                 let max = max.parse().unwrap();
-                let drains = match what {
-                    "drains" => self.state.drains(max, |_, _| true),
-                    _ => self.state.widenings(3, max, |_, _| true),
+                let drains = match kind {
+                    "drains" => self.state.drain_moves(max, |_, _| true),
+                    _ => self.state.internal_topic_expansions(3, max, |_, _| true),
                 };
                 let line = |(log, target): &(LogId, Vec<BrokerId>)| {
                     format!("{} to {}", self.name(*log), list(target))
@@ -69,8 +69,8 @@ impl Scripted for Machine {
             Err(rejection) => vec![format!("refused {rejection}")],
             Ok(command) => self.apply(&command),
         };
-        let again = Cluster::from_snapshot(&self.state.to_snapshot());
-        assert_eq!(again.as_ref(), Ok(&self.state));
+        let restored = Cluster::from_snapshot(&self.state.to_snapshot());
+        assert_eq!(restored.as_ref(), Ok(&self.state));
         lines
     }
 }
@@ -86,9 +86,9 @@ impl Machine {
         match self.state.apply(index, command) {
             Ok(applied) => self.format_changes(&applied),
             Err(rejection) => {
-                let same = before.topics().eq(self.state.topics())
+                let is_unchanged = before.topics().eq(self.state.topics())
                     && before.brokers().eq(self.state.brokers());
-                assert!(same, "a refusal changes nothing");
+                assert!(is_unchanged, "a refusal changes nothing");
                 vec![format!("refused {rejection}")]
             }
         }
@@ -157,7 +157,7 @@ impl Machine {
             ["place", name, partitions, replication] => {
                 let request = ClusterRequest::CreateTopic {
                     name: name.to_owned(),
-                    id: self.draw(),
+                    id: self.next_topic_id(),
                     partitions: partitions.parse().unwrap(),
                     replication: replication.parse().unwrap(),
                     overrides: Vec::new(),
@@ -178,7 +178,7 @@ impl Machine {
                     "set" => setting.split_once('=').map(|(k, v)| (k, Some(v))).unwrap(),
                     _ => (setting, None),
                 };
-                let topic = self.state.topic_named(name).unwrap();
+                let topic = self.state.topic_by_name(name).unwrap();
                 Command::AlterConfigs {
                     owner: ConfigOwner::Topic(topic.id),
                     changes: vec![ConfigChange {
@@ -220,9 +220,9 @@ impl Machine {
         })
     }
 
-    fn draw(&mut self) -> TopicId {
-        self.drawn += 1;
-        TopicId([self.drawn; 16])
+    fn next_topic_id(&mut self) -> TopicId {
+        self.generated_ids += 1;
+        TopicId([self.generated_ids; 16])
     }
 
     fn new_topic(&mut self, name: &str, words: &[&str]) -> NewTopic {
@@ -237,7 +237,7 @@ impl Machine {
         };
         NewTopic {
             name: name.to_owned(),
-            id: self.draw(),
+            id: self.next_topic_id(),
             overrides: settings.iter().map(setting).collect(),
             assignments: replicas.iter().map(|text| brokers(text)).collect(),
         }
@@ -300,13 +300,13 @@ impl Machine {
     }
 
     fn broker_epoch(&self, broker: BrokerId) -> BrokerEpoch {
-        let known = self.state.broker(broker);
-        known.map_or(BrokerEpoch(0), |known| known.epoch)
+        let registered = self.state.broker(broker);
+        registered.map_or(BrokerEpoch(0), |registered| registered.epoch)
     }
 
     fn log(&self, text: &str) -> LogId {
         let (name, partition) = text.rsplit_once('-').unwrap();
-        let topic = self.state.topic_named(name);
+        let topic = self.state.topic_by_name(name);
         LogId {
             topic: topic.map_or(TopicId::default(), |topic| topic.id),
             partition: PartitionId(partition.parse().unwrap()),

@@ -1,7 +1,7 @@
 //! Drives the leader state machine. The leader is broker 1 in epoch 5, and its earlier records have
 //! epoch 4.
 //!
-//! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
+//! Commands: `become_leader replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
 //! END`, `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]`, `stand BROKER
 //! broker_epoch=N [fenced] [disk-fault]`, `tick TIME`, `committed ISR version=N`, `answer ID
 //! rejected|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
@@ -38,10 +38,10 @@ impl Scripted for Machine {
     fn run(&mut self, words: &[&str]) -> Vec<String> {
         let mut lines = Vec::new();
         match words {
-            ["lead", ..] => self.lead(words),
+            ["lead", ..] => self.become_leader(words),
             ["alone", end] => {
                 let end = Offset(end.parse().unwrap());
-                self.leader = Some(Leader::alone(BrokerId(1), LeaderEpoch(5), end, 1));
+                self.leader = Some(Leader::single_replica(BrokerId(1), LeaderEpoch(5), end, 1));
             }
             _ => {
                 let input = self.input(words);
@@ -64,7 +64,7 @@ impl Scripted for Machine {
 }
 
 impl Machine {
-    fn lead(&mut self, words: &[&str]) {
+    fn become_leader(&mut self, words: &[&str]) {
         let number = |name: &str| value(words, name).unwrap().parse::<u64>().unwrap();
         self.replicas = brokers(value(words, "replicas").unwrap());
         self.sessions.clear();
@@ -97,7 +97,7 @@ impl Machine {
             catch_up_lag: 1_000,
         };
         let end = Offset(number("start"));
-        let below = EpochStart {
+        let previous_epoch = EpochStart {
             epoch: LeaderEpoch(4),
             start: Offset::ZERO,
         };
@@ -108,7 +108,7 @@ impl Machine {
             streamable: end,
             accepted: end,
         };
-        let epochs = LeaderEpochs::from_starts(vec![below]).unwrap();
+        let epochs = LeaderEpochs::from_starts(vec![previous_epoch]).unwrap();
         let log = LogView::new(ends, epochs);
         self.leader = Some(Leader::new(leadership, log, settings, self.now));
     }
@@ -191,7 +191,7 @@ impl Machine {
                     in_sync: state.in_sync,
                 })
             }
-            ["answer", id, response, ..] => LeaderInput::Answered {
+            ["answer", id, response, ..] => LeaderInput::ProposalResponse {
                 id: ProposalId(number(id)),
                 response: match response {
                     "refused" => AlterResponse::NotAttempted,
@@ -216,20 +216,20 @@ impl Machine {
 
     fn fetch(&mut self, broker: BrokerId, end: Offset, words: &[&str]) -> FollowerMessage {
         let epoch = value(words, "epoch").map_or(5, |epoch| epoch.parse().unwrap());
-        let known = self.sessions.get(&broker).copied();
+        let existing = self.sessions.get(&broker).copied();
         let broker_epoch = value(words, "life").map(|text| BrokerEpoch(text.parse().unwrap()));
-        let broker_epoch = broker_epoch.or(known.map(|session| session.broker_epoch));
+        let broker_epoch = broker_epoch.or(existing.map(|session| session.broker_epoch));
         let broker_epoch = broker_epoch.unwrap_or(BrokerEpoch(1));
-        let same = known
+        let reused = existing
             .filter(|session| session.broker_epoch == broker_epoch && !words.contains(&"anew"));
-        if let Some(session) = same {
+        if let Some(session) = reused {
             return FollowerMessage::Progress {
                 session,
                 epoch: LeaderEpoch(epoch),
                 end,
             };
         }
-        let number = known.map_or(1, |session| session.number + 1);
+        let number = existing.map_or(1, |session| session.number + 1);
         let session = SessionId {
             broker_epoch,
             number,

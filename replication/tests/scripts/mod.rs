@@ -8,7 +8,7 @@ mod replica_faults;
 
 use millrace_testkit::script::{self, Scripted};
 
-fn play(name: &str, machine: impl Scripted) {
+fn run_script(name: &str, machine: impl Scripted) {
     script::play(env!("CARGO_MANIFEST_DIR"), name, machine);
 }
 
@@ -21,95 +21,95 @@ fn value<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
 
 #[test]
 fn leader_departures() {
-    play("leader_departures.txt", leader::Machine::default());
+    run_script("leader_departures.txt", leader::Machine::default());
 }
 
 #[test]
 fn leader_compacted() {
-    play("leader_compacted.txt", leader::Machine::default());
+    run_script("leader_compacted.txt", leader::Machine::default());
 }
 
 #[test]
-fn leader_alone() {
-    play("leader_alone.txt", leader::Machine::default());
+fn leader_without_followers() {
+    run_script("leader_alone.txt", leader::Machine::default());
 }
 
 #[test]
 fn leader_high_watermark() {
-    play("leader_high_watermark.txt", leader::Machine::default());
+    run_script("leader_high_watermark.txt", leader::Machine::default());
 }
 
 #[test]
 fn leader_in_sync_set() {
-    play("leader_in_sync_set.txt", leader::Machine::default());
+    run_script("leader_in_sync_set.txt", leader::Machine::default());
 }
 
 #[test]
 fn leader_streams() {
-    play("leader_streams.txt", leader::Machine::default());
+    run_script("leader_streams.txt", leader::Machine::default());
 }
 
 #[test]
 fn follower_pulls() {
-    play("follower_pulls.txt", replica::Machine::default());
+    run_script("follower_pulls.txt", replica::Machine::default());
 }
 
 #[test]
 fn follower_truncates() {
-    play("follower_truncates.txt", replica::Machine::default());
+    run_script("follower_truncates.txt", replica::Machine::default());
 }
 
 #[test]
 fn replica_roles() {
-    play("replica_roles.txt", replica::Machine::default());
+    run_script("replica_roles.txt", replica::Machine::default());
 }
 
 #[test]
 fn cluster_registration() {
-    play("cluster_registration.txt", cluster::Machine::default());
+    run_script("cluster_registration.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_elections() {
-    play("cluster_elections.txt", cluster::Machine::default());
+    run_script("cluster_elections.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_eligible_leaders() {
-    play("cluster_eligible_leaders.txt", cluster::Machine::default());
+    run_script("cluster_eligible_leaders.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_durable_restarts() {
-    play("cluster_durable_restarts.txt", cluster::Machine::default());
+    run_script("cluster_durable_restarts.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_lost_newcomers() {
-    play("cluster_lost_newcomers.txt", cluster::Machine::default());
+    run_script("cluster_lost_newcomers.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_spreading() {
-    play("cluster_spreading.txt", cluster::Machine::default());
+    run_script("cluster_spreading.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_resignation() {
-    play("cluster_resignation.txt", cluster::Machine::default());
+    run_script("cluster_resignation.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_alter_partition() {
-    play("cluster_alter_partition.txt", cluster::Machine::default());
+    run_script("cluster_alter_partition.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_reassignment() {
-    play("cluster_reassignment.txt", cluster::Machine::default());
+    run_script("cluster_reassignment.txt", cluster::Machine::default());
 }
 
 #[test]
 fn cluster_placement() {
-    play("cluster_placement.txt", cluster::Machine::default());
+    run_script("cluster_placement.txt", cluster::Machine::default());
 }

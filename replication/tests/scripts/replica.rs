@@ -106,14 +106,14 @@ impl Machine {
 
     fn input(&mut self, words: &[&str]) -> Input {
         let number = |text: &str| text.parse::<u64>().unwrap();
-        let named = |name: &str| value(words, name).map(number);
+        let argument = |name: &str| value(words, name).map(number);
         if let Some(at) = value(words, "at") {
             self.now = Timestamp(at.parse().unwrap());
         }
         let mark = || Watermark {
-            high_watermark: Offset(named("hw").unwrap()),
-            log_start: Offset(named("start").unwrap_or(0)),
-            end: Offset(named("end").unwrap()),
+            high_watermark: Offset(argument("hw").unwrap()),
+            log_start: Offset(argument("start").unwrap_or(0)),
+            end: Offset(argument("end").unwrap()),
         };
         let message = match *words {
             ["frames", range, ..] => {
@@ -136,7 +136,7 @@ impl Machine {
             ["refused"] => LeaderMessage::Rejected(ErrorCode::UnknownLeaderEpoch),
             _ => return self.other_input(words),
         };
-        let number = named("session").unwrap_or(self.session);
+        let number = argument("session").unwrap_or(self.session);
         let session = SessionId {
             broker_epoch: BROKER_EPOCH,
             number,
@@ -146,8 +146,8 @@ impl Machine {
 
     fn other_input(&mut self, words: &[&str]) -> Input {
         let number = |text: &str| text.parse::<u64>().unwrap();
-        let named = |name: &str| value(words, name).map(number);
-        self.start = named("start").unwrap_or(self.start);
+        let argument = |name: &str| value(words, name).map(number);
+        self.start = argument("start").unwrap_or(self.start);
         let start = Offset(self.start);
         match *words {
             ["assign", ..] => Input::Assigned(Assignment {
@@ -160,9 +160,9 @@ impl Machine {
             ["log", ..] => Input::Log(LogEnds {
                 stored: start,
                 start,
-                durable: Offset(named("durable").unwrap()),
-                streamable: Offset(named("durable").unwrap()),
-                accepted: Offset(named("accepted").unwrap()),
+                durable: Offset(argument("durable").unwrap()),
+                streamable: Offset(argument("durable").unwrap()),
+                accepted: Offset(argument("accepted").unwrap()),
             }),
             ["cut", end, ..] => Input::Cut(LogEnds {
                 stored: start,

@@ -16,7 +16,7 @@ fn run(commands: &str) -> Machine {
 }
 
 fn leader_after(commands: &str) -> Option<u32> {
-    let leader = run(commands).state.topic_named("t").unwrap().partitions[0].leader;
+    let leader = run(commands).state.topic_by_name("t").unwrap().partitions[0].leader;
     leader.map(|it| it.0)
 }
 

@@ -18,7 +18,7 @@ pub(crate) enum Variables {
 
 impl Variables {
     /// Reads the source. A file may be a list of variables, or an AWS file with one profile.
-    pub(crate) fn of(source: &Credentials) -> Result<Self, OpenError> {
+    pub(crate) fn load(source: &Credentials) -> Result<Self, OpenError> {
         let Credentials::File(path) = source else {
             return Ok(Self::Environment);
         };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use millrace_tier::{BucketError, Condition, Listed, Object, Version};
+use millrace_tier::{BucketError, Condition, Listing, Object, Version};
 use tokio::sync::Semaphore;
 
 use crate::directory_lock::{self, Change};
@@ -27,7 +27,7 @@ const THREADS: usize = 16;
 const HASHED_LEN: u64 = 4096;
 
 /// The age at which a staged file is assumed to be left from a crash.
-pub(crate) const ABANDONED: Duration = Duration::from_secs(3600);
+pub(crate) const ABANDONED_AGE: Duration = Duration::from_secs(3600);
 
 #[derive(Clone)]
 pub(crate) struct Directory {
@@ -81,7 +81,7 @@ impl Directory {
         found.await?.ok_or(BucketError::NotFound)
     }
 
-    pub(crate) async fn list(&self, directory: &str) -> Result<Listed, BucketError> {
+    pub(crate) async fn list(&self, directory: &str) -> Result<Listing, BucketError> {
         let path = self.root.join(directory);
         self.run(move |_| list(&path, usize::MAX)).await
     }
@@ -109,7 +109,7 @@ impl Directory {
         self.run(|root| {
             for entry in fs::read_dir(root.join(STAGING))?.flatten() {
                 let modified = existing(entry.metadata().and_then(|it| it.modified()))?;
-                if modified.and_then(|it| it.elapsed().ok()) > Some(ABANDONED) {
+                if modified.and_then(|it| it.elapsed().ok()) > Some(ABANDONED_AGE) {
                     existing(match entry.file_type()?.is_dir() {
                         true => fs::remove_dir_all(entry.path()),
                         false => fs::remove_file(entry.path()),
@@ -165,23 +165,23 @@ fn publish(
     condition: &Condition,
 ) -> io::Result<bool> {
     change.lock()?;
-    let holds = match (condition, existing(File::open(root.join(key)))?) {
+    let is_satisfied = match (condition, existing(File::open(root.join(key)))?) {
         (Condition::None, _) | (Condition::Absent, None) => true,
         (Condition::Matches(expected), Some(file)) => version(&file)? == *expected,
         _ => false,
     };
-    if holds {
+    if is_satisfied {
         change.publish()?;
     }
     drop(change);
     // After a failed condition, the caller may rely on an earlier attempt of the same write.
     sync_parents(root, key)?;
-    Ok(holds)
+    Ok(is_satisfied)
 }
 
 /// Lists up to `limit` entries. As in a bucket, a directory exists only if it has an object.
-fn list(path: &Path, limit: usize) -> io::Result<Listed> {
-    let mut listed = Listed::default();
+fn list(path: &Path, limit: usize) -> io::Result<Listing> {
+    let mut listed = Listing::default();
     for entry in existing(fs::read_dir(path))?.into_iter().flatten() {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -190,7 +190,7 @@ fn list(path: &Path, limit: usize) -> io::Result<Listed> {
         }
         if !entry.file_type()?.is_dir() {
             listed.objects.push(name);
-        } else if list(&entry.path(), 1)? != Listed::default() {
+        } else if list(&entry.path(), 1)? != Listing::default() {
             listed.directories.push(name);
         }
         if listed.objects.len() + listed.directories.len() == limit {
@@ -273,7 +273,7 @@ mod tests {
         for name in [&kept[..], &[".staging/old", ".staging/old.lock/1/object"]].concat() {
             fs::write(create_parents(root, name).unwrap(), "").unwrap();
         }
-        let old = SystemTime::now() - 2 * ABANDONED;
+        let old = SystemTime::now() - 2 * ABANDONED_AGE;
         for name in ["a", "a/object", ".staging/old", ".staging/old.lock"] {
             let entry = fs::File::open(root.join(name)).unwrap();
             entry.set_modified(old).unwrap();

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use millrace_tier::{BucketError, StoreStatus};
 
 /// The number of consecutive failures after which only one request per pause is sent.
-const TOLERATED: u32 = 3;
+const FAILURE_THRESHOLD: u32 = 3;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -29,7 +29,7 @@ pub(crate) struct Health {
 struct Outage {
     since: Instant,
     failures: u32,
-    next_trial: Instant,
+    next_attempt: Instant,
     error: BucketError,
 }
 
@@ -38,14 +38,14 @@ impl Health {
     pub(crate) fn begin(&mut self, kind: Kind, now: Instant) -> Result<(), BucketError> {
         if let Some(outage) = self.outages[kind as usize]
             .as_mut()
-            .filter(|it| it.failures >= TOLERATED)
+            .filter(|it| it.failures >= FAILURE_THRESHOLD)
         {
-            if now < outage.next_trial {
+            if now < outage.next_attempt {
                 return Err(outage.error.clone());
             }
-            let pause =
-                FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(outage.failures - TOLERATED));
-            outage.next_trial = now + jittered(pause.min(MAX_PAUSE));
+            let pause = MIN_BACKOFF
+                .saturating_mul(2_u32.saturating_pow(outage.failures - FAILURE_THRESHOLD));
+            outage.next_attempt = now + jittered(pause.min(MAX_BACKOFF));
         }
         *match kind {
             Kind::Put => &mut self.counters.puts,
@@ -67,7 +67,7 @@ impl Health {
         let outage = self.outages[kind as usize].get_or_insert_with(|| Outage {
             since: now,
             failures: 0,
-            next_trial: now,
+            next_attempt: now,
             error: error.clone(),
         });
         outage.failures = outage.failures.saturating_add(1);
@@ -75,10 +75,10 @@ impl Health {
     }
 
     /// Returns the time until the back-off allows a request.
-    pub(crate) fn pause(&self, kind: Kind, now: Instant) -> Option<Duration> {
+    pub(crate) fn remaining_backoff(&self, kind: Kind, now: Instant) -> Option<Duration> {
         self.outages[kind as usize]
             .as_ref()?
-            .next_trial
+            .next_attempt
             .checked_duration_since(now)
     }
 

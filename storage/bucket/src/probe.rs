@@ -16,9 +16,9 @@ use crate::{Credentials, lock, random};
 
 const DIRECTORY: &str = "probe";
 
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const MAX_PAUSE: Duration = Duration::from_secs(5);
-const REJECTED_PAUSE: Duration = Duration::from_secs(300);
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const REJECTED_BACKOFF: Duration = Duration::from_secs(300);
 
 /// The result of the probe. `Passed` is final.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) async fn monitor(requests: Arc<Requests>, verdict: watch::Sender<Verd
         until_healthy(&requests, &key, &verdict).await;
         loop {
             futures_lite::future::or(requests.failed.notified(), remove_abandoned(&requests)).await;
-            sleep(FIRST_PAUSE).await;
+            sleep(MIN_BACKOFF).await;
             if lock(&requests.health).failing_since().is_some() {
                 break;
             }
@@ -53,13 +53,13 @@ async fn remove_abandoned(requests: &Requests) {
             // The next round tries again.
             let _ = directory.remove_abandoned().await;
         }
-        sleep(crate::directory::ABANDONED).await;
+        sleep(crate::directory::ABANDONED_AGE).await;
     }
 }
 
 async fn until_healthy(requests: &Arc<Requests>, key: &str, verdict: &watch::Sender<Verdict>) {
     let (options, since) = (&requests.options, Instant::now());
-    let (mut pause, mut logged) = (FIRST_PAUSE, None);
+    let (mut pause, mut logged) = (MIN_BACKOFF, None);
     while let Err(error) = check(requests, key, verdict).await {
         if logged.as_ref() != Some(&error) {
             tracing::warn!(url = options.url, %error, "the object store cannot be used");
@@ -67,11 +67,11 @@ async fn until_healthy(requests: &Arc<Requests>, key: &str, verdict: &watch::Sen
         }
         verdict.send_modify(|verdict| match verdict {
             Verdict::Pending | Verdict::Failing(..) => *verdict = Verdict::Failing(since, error),
-            Verdict::Rejected(_) => pause = REJECTED_PAUSE,
+            Verdict::Rejected(_) => pause = REJECTED_BACKOFF,
             Verdict::Passed => {}
         });
         sleep(jittered(pause)).await;
-        pause = (pause * 2).min(MAX_PAUSE);
+        pause = (pause * 2).min(MAX_BACKOFF);
         if matches!(options.credentials, Credentials::File(_)) || options.ca_file.is_some() {
             let requests = Arc::clone(requests);
             // The task fails only at shutdown.
@@ -92,14 +92,14 @@ async fn check(
     if requests.options.name.is_some() {
         verdict.send_replace(Verdict::Passed);
     } else {
-        let mut found = verdict.borrow().clone();
-        match found {
+        let mut current = verdict.borrow().clone();
+        match current {
             Verdict::Passed => drop(requests.put(key, &[], &Condition::None).await?),
-            _ => found = try_conditions(requests, key).await?,
+            _ => current = try_conditions(requests, key).await?,
         }
         let deleted = requests.delete(&[key.to_owned()]).await;
-        verdict.send_replace(found.clone());
-        if let Verdict::Rejected(reason) = found {
+        verdict.send_replace(current.clone());
+        if let Verdict::Rejected(reason) = current {
             return Err(BucketError::Unavailable(reason));
         }
         deleted?;
@@ -123,9 +123,9 @@ async fn try_conditions(requests: &Requests, key: &str) -> Result<Verdict, Bucke
             stored => stored.map(Some),
         }
     };
-    let rejection = |what| {
+    let rejection = |reason| {
         Verdict::Rejected(format!(
-            "the store ignores conditional writes, which tiered storage requires: {what}"
+            "the store ignores conditional writes, which tiered storage requires: {reason}"
         ))
     };
     // A retry after a lost response fails in the same way, so this is no reason to reject.

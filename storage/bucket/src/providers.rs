@@ -46,7 +46,7 @@ pub(crate) fn open(options: &StoreOptions) -> Result<Service, OpenError> {
 
 fn s3(options: &StoreOptions, bucket: &str, prefix: &str) -> Result<Service, OpenError> {
     const INVALID: &str = "the options are invalid";
-    let variables = Variables::of(&options.credentials)?;
+    let variables = Variables::load(&options.credentials)?;
     let mut builder = s3_addresses(options, bucket, &variables)?.with_retry(no_retries());
     if let Some(encryption) = &options.encryption {
         let key = |name: &str| name.parse().expect("the library has this option");
@@ -64,11 +64,15 @@ fn s3(options: &StoreOptions, bucket: &str, prefix: &str) -> Result<Service, Ope
     };
     builder = s3_credentials(builder, options, &variables)?.with_client_options(http(options)?);
     if let Some(http) = http_for_tokens(options)? {
-        let source = built(builder.clone().with_client_options(http).build(), INVALID)?;
+        let source =
+            redact_build_error(builder.clone().with_client_options(http).build(), INVALID)?;
         builder = builder.with_credentials(with_fallback(source.credentials()));
     }
-    let mut service = Service::new(built(builder.clone().build(), INVALID)?, prefix);
-    service.single_deletes = Some(built(
+    let mut service = Service::new(
+        redact_build_error(builder.clone().build(), INVALID)?,
+        prefix,
+    );
+    service.single_deletes = Some(redact_build_error(
         builder.with_disable_bulk_delete(true).build(),
         INVALID,
     )?);
@@ -192,10 +196,10 @@ fn gcs(options: &StoreOptions, bucket: &str) -> Result<Client, OpenError> {
     };
     let reason = "the credentials are not the JSON key of a service account; federation files are not supported";
     if let Some(http) = http_for_tokens(options)? {
-        let source = built(builder.clone().with_client_options(http).build(), reason)?;
+        let source = redact_build_error(builder.clone().with_client_options(http).build(), reason)?;
         builder = builder.with_credentials(with_fallback(source.credentials()));
     }
-    Ok(built(builder.build(), reason)?)
+    Ok(redact_build_error(builder.build(), reason)?)
 }
 
 fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Client, OpenError> {
@@ -207,7 +211,7 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
     if let Some(endpoint) = &options.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
     }
-    let variables = Variables::of(&options.credentials)?;
+    let variables = Variables::load(&options.credentials)?;
     let mut checksums = Checksums::default();
     let (kind, builder) = match options.credentials {
         Credentials::Anonymous => (
@@ -261,10 +265,10 @@ fn azure(options: &StoreOptions, account: &str, container: &str) -> Result<Clien
         .with_credential_type(kind);
     let reason = "the account key or SAS token is malformed";
     if let Some(http) = http_for_tokens(options)? {
-        let source = built(builder.clone().with_client_options(http).build(), reason)?;
+        let source = redact_build_error(builder.clone().with_client_options(http).build(), reason)?;
         builder = builder.with_credentials(with_fallback(source.credentials()));
     }
-    Ok(built(builder.build(), reason)?)
+    Ok(redact_build_error(builder.build(), reason)?)
 }
 
 /// Returns the options of the client that obtains tokens, or `None` if the credentials are static.
@@ -323,7 +327,10 @@ fn no_retries() -> RetryConfig {
 }
 
 /// Replaces errors other than the HTTP client's with `reason`, because they may quote credentials.
-fn built<S>(result: object_store::Result<S>, reason: &str) -> Result<Arc<S>, OpenError> {
+fn redact_build_error<S>(
+    result: object_store::Result<S>,
+    reason: &str,
+) -> Result<Arc<S>, OpenError> {
     match result {
         Ok(client) => Ok(Arc::new(client)),
         Err(object_store::Error::Generic { source, .. }) if source.is::<reqwest::Error>() => {

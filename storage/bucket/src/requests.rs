@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_tier::{BucketError, Condition, Listed, Object, Priority, Version};
+use millrace_tier::{BucketError, Condition, Listing, Object, Priority, Version};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -17,10 +17,10 @@ use crate::write_pacing::WritePacing;
 use crate::{OpenError, StoreOptions, lock, providers};
 
 const RETRIES: u32 = 2;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Two of these pauses exceed the second that GCS requires between writes to one key.
-const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
+const THROTTLED_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The maximum wait for a slot.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -126,7 +126,7 @@ impl Requests {
         Ok(object)
     }
 
-    pub(crate) async fn list(&self, directory: &str) -> Result<Listed, BucketError> {
+    pub(crate) async fn list(&self, directory: &str) -> Result<Listing, BucketError> {
         let directory = directory.trim_end_matches('/');
         if !directory.is_empty() {
             check_key(directory)?;
@@ -168,8 +168,8 @@ impl Requests {
             let len = len.unwrap_or(ASSUMED_LEN << retries).min(LARGEST_LEN);
             let limit = BASE_TIMEOUT + Duration::from_secs(len / SLOWEST_RATE);
             let pause = match self.send_once(kind, priority, limit, attempt()).await {
-                Err(BucketError::Unavailable(_)) if retries < RETRIES => RETRY_PAUSE,
-                Err(BucketError::Throttled) if retries < RETRIES => THROTTLED_PAUSE,
+                Err(BucketError::Unavailable(_)) if retries < RETRIES => RETRY_BACKOFF,
+                Err(BucketError::Throttled) if retries < RETRIES => THROTTLED_BACKOFF,
                 result => return result,
             };
             retries += 1;
@@ -184,7 +184,7 @@ impl Requests {
         limit: Duration,
         attempt: impl Future<Output = Result<T, BucketError>>,
     ) -> Result<T, BucketError> {
-        let pause = lock(&self.health).pause(kind, Instant::now());
+        let pause = lock(&self.health).remaining_backoff(kind, Instant::now());
         if let Some(pause) = pause {
             sleep(pause).await;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::{StreamExt as _, stream};
-use millrace_tier::{BucketError, Condition, Listed, Object, Version};
+use millrace_tier::{BucketError, Condition, Listing, Object, Version};
 use object_store::path::Path;
 use object_store::{
     Error, GetOptions, ObjectStore, PutMode, PutOptions, PutPayload, RetryError, UpdateVersion,
@@ -82,14 +82,14 @@ impl Service {
         read.map_err(|it| translate(&it))
     }
 
-    pub(crate) async fn list(&self, directory: &str) -> Result<Listed, BucketError> {
+    pub(crate) async fn list(&self, directory: &str) -> Result<Listing, BucketError> {
         let listed = self
             .client
             .list_with_delimiter(Some(&self.path(directory)))
             .await;
         let listed = listed.map_err(|it| translate(&it))?;
         let name = |path: &Path| path.filename().map(str::to_owned);
-        Ok(Listed {
+        Ok(Listing {
             objects: listed
                 .objects
                 .iter()
@@ -132,14 +132,14 @@ impl Service {
             head,
             ..GetOptions::default()
         };
-        let found = self.client.get_opts(&self.path(key), options).await?;
+        let response = self.client.get_opts(&self.path(key), options).await?;
         let version = Version {
-            e_tag: found.meta.e_tag.clone(),
-            generation: found.meta.version.clone(),
+            e_tag: response.meta.e_tag.clone(),
+            generation: response.meta.version.clone(),
         };
         let bytes = match head {
             true => Bytes::new(),
-            false => found.bytes().await?,
+            false => response.bytes().await?,
         };
         Ok(Object { bytes, version })
     }

@@ -103,10 +103,10 @@ impl State {
         let minimum = self.limit.div_ceil(8);
         let maximums = [self.limit, self.limit / 2, self.limit / 4];
         while self.running.iter().sum::<usize>() < self.limit {
-            let below = |limits: [usize; 3]| {
+            let first_below = |limits: [usize; 3]| {
                 (0..3).find(|it| !self.waiting[*it].is_empty() && self.running[*it] < limits[*it])
             };
-            let Some(class) = below([minimum; 3]).or_else(|| below(maximums)) else {
+            let Some(class) = first_below([minimum; 3]).or_else(|| first_below(maximums)) else {
                 return;
             };
             self.waiting[class].pop_first();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_lite::future::or;
 use millrace_tier::{
-    Bucket, BucketError, Condition, Listed, Object, Pending, Priority, StoreStatus, Version,
+    Bucket, BucketError, Condition, Listing, Object, Pending, Priority, StoreStatus, Version,
 };
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use crate::{OpenError, StoreOptions, lock};
 const FIRST_PROBE: Duration = Duration::from_secs(60);
 
 /// The time that a write waits for a later probe, which also paces callers that retry.
-const LATER_PROBE: Duration = Duration::from_secs(1);
+const NEXT_PROBE_WAIT: Duration = Duration::from_secs(1);
 
 /// The threads that serve stores. Dropping them fails all requests.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Store {
         );
         drop(
             timeout(
-                LATER_PROBE,
+                NEXT_PROBE_WAIT,
                 self.verdict.wait_for(|it| *it == Verdict::Passed),
             )
             .await,
@@ -170,7 +170,7 @@ impl Bucket for Store {
         self.spawn(async move { requests.get(&key, range.as_ref(), priority).await })
     }
 
-    fn list(&self, directory: &str) -> Pending<Listed> {
+    fn list(&self, directory: &str) -> Pending<Listing> {
         let (requests, directory) = (Arc::clone(&self.requests), directory.to_owned());
         self.spawn(async move { requests.list(&directory).await })
     }

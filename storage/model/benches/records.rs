@@ -37,10 +37,12 @@ fn value(random: &mut fastrand::Rng, len: usize) -> Vec<u8> {
 fn batch(record_len: usize, compression: Compression) -> Vec<u8> {
     let (mut builder, mut random) = (BatchBuilder::new(), fastrand::Rng::with_seed(5));
     for at in 0..BATCH_LEN / record_len {
-        let none = std::iter::empty::<Header<'_>>();
+        let no_headers = std::iter::empty::<Header<'_>>();
         let timestamp = Timestamp(NOW.0 + at as i64 / 8);
         let value = value(&mut random, record_len);
-        builder.append(None, Some(&value), none, timestamp).unwrap();
+        builder
+            .append(None, Some(&value), no_headers, timestamp)
+            .unwrap();
     }
     let spec = BatchSpec {
         compression,
@@ -55,15 +57,15 @@ fn records(criterion: &mut Criterion) {
     for record_len in [100, 1024] {
         for compression in Compression::ALL {
             let batch = batch(record_len, compression);
-            let mut room = vec![0; frame_len_for(batch.len()).unwrap()];
-            let into = FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch.len();
+            let mut buffer = vec![0; frame_len_for(batch.len()).unwrap()];
+            let batch_range = FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch.len();
             let mut group = criterion.benchmark_group(format!("{compression} {record_len}"));
             group.throughput(Throughput::Bytes(batch.len() as u64));
             let id = |name: &str| BenchmarkId::from_parameter(name);
             group.bench_function(id("copy and CRC"), |b| {
                 b.iter(|| {
-                    room[into.clone()].copy_from_slice(black_box(&batch));
-                    RecordBatch::check(&room[into.clone()])
+                    buffer[batch_range.clone()].copy_from_slice(black_box(&batch));
+                    RecordBatch::check(&buffer[batch_range.clone()])
                         .unwrap()
                         .header()
                         .crc
@@ -71,9 +73,9 @@ fn records(criterion: &mut Criterion) {
             });
             group.bench_function(id("append"), |b| {
                 b.iter(|| {
-                    room[into.clone()].copy_from_slice(black_box(&batch));
+                    buffer[batch_range.clone()].copy_from_slice(black_box(&batch));
                     let frame =
-                        ProducedFrame::check_batch(&mut room, batch.len(), seed, &limits, NOW);
+                        ProducedFrame::check_batch(&mut buffer, batch.len(), seed, &limits, NOW);
                     let frame = frame.unwrap().assign(Offset(7), Default::default(), NOW);
                     frame.next_offset()
                 });

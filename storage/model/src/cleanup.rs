@@ -133,14 +133,14 @@ mod tests {
     #[test]
     fn the_dirty_ratio_compares_bytes() {
         assert!(DirtyRatio::HALF.is_exceeded(51, 50) && !DirtyRatio::HALF.is_exceeded(50, 50));
-        let never: DirtyRatio = "1".parse().unwrap();
-        assert!(!never.is_exceeded(u64::MAX, 0));
-        let any: DirtyRatio = "0.0".parse().unwrap();
-        assert!(any.is_exceeded(1, u64::MAX) && !any.is_exceeded(0, 0));
+        let max_ratio: DirtyRatio = "1".parse().unwrap();
+        assert!(!max_ratio.is_exceeded(u64::MAX, 0));
+        let min_ratio: DirtyRatio = "0.0".parse().unwrap();
+        assert!(min_ratio.is_exceeded(1, u64::MAX) && !min_ratio.is_exceeded(0, 0));
     }
 
     #[test]
-    fn a_ratio_is_shown_as_java_does() {
+    fn a_ratio_is_formatted_as_in_java() {
         for text in ["0.0", "0.01", "0.5", "0.333333", "1.0"] {
             assert_eq!(text.parse::<DirtyRatio>().unwrap().to_string(), text);
         }

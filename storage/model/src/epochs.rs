@@ -22,10 +22,10 @@ impl LeaderEpochs {
     /// increasing.
     #[must_use]
     pub fn from_starts(starts: Vec<EpochStart>) -> Option<Self> {
-        let rising = starts
+        let is_increasing = starts
             .windows(2)
             .all(|w| w[0].epoch < w[1].epoch && w[0].start < w[1].start);
-        rising.then_some(Self { starts })
+        is_increasing.then_some(Self { starts })
     }
 
     /// Records that the leader of `epoch` appends at `offset`. Older epochs are ignored because the
@@ -50,8 +50,8 @@ impl LeaderEpochs {
     /// Removes the epochs that end at or before `start`. An epoch that spans `start` then begins
     /// there.
     pub fn truncate_start(&mut self, start: Offset) {
-        let below = self.starts.partition_point(|e| e.start <= start);
-        let Some(spanning) = below.checked_sub(1) else {
+        let preceding = self.starts.partition_point(|e| e.start <= start);
+        let Some(spanning) = preceding.checked_sub(1) else {
             return;
         };
         self.starts.drain(..spanning);
@@ -65,10 +65,10 @@ impl LeaderEpochs {
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> (LeaderEpoch, Offset) {
         let after = self.starts.partition_point(|e| e.epoch <= epoch);
         let end = self.starts.get(after).map_or(log_end, |next| next.start);
-        let found = after
+        let found_epoch = after
             .checked_sub(1)
             .map_or(epoch, |at| self.starts[at].epoch);
-        (found, end)
+        (found_epoch, end)
     }
 
     /// The last epoch with data.
@@ -123,8 +123,8 @@ mod tests {
     fn the_end_of_an_epoch_is_the_start_of_the_next() {
         let epochs = cache(&[(1, 0), (4, 10), (6, 30)]);
         let end = |epoch| {
-            let (found, end) = epochs.end_offset_for(LeaderEpoch(epoch), Offset(50));
-            (found.0, end.0)
+            let (found_epoch, end) = epochs.end_offset_for(LeaderEpoch(epoch), Offset(50));
+            (found_epoch.0, end.0)
         };
         assert_eq!(end(0), (0, 0));
         assert_eq!(end(1), (1, 10));

@@ -124,20 +124,20 @@ fn check_marker(frame: &Frame<'_>, seed: u32) {
 /// Checks that a filtered frame is valid and contains the retained records.
 fn check_filtered(frame: &Frame<'_>, seed: u32) {
     let (mut filter, mut out) = (FrameFilter::default(), Vec::new());
-    let even = |records: Records<'_>, stays: &mut Vec<bool>| {
+    let keep_even = |records: Records<'_>, retain_mask: &mut Vec<bool>| {
         for record in records {
-            stays.push(record?.offset.0.is_multiple_of(2));
+            retain_mask.push(record?.offset.0.is_multiple_of(2));
         }
         Ok(())
     };
-    if let Ok(filtered) = filter.filter(frame, even)
+    if let Ok(filtered) = filter.filter(frame, keep_even)
         && filtered.kept > 0
         && filtered.removed > 0
         && filter.write(frame, NOW, seed, &mut out).is_ok()
     {
-        let left = Frame::check_stored(&out, seed).expect("the compacted frame is valid");
-        assert_eq!(left.next_offset(), frame.next_offset());
-        let round_tripped = filter.filter(&left, even);
+        let compacted = Frame::check_stored(&out, seed).expect("the compacted frame is valid");
+        assert_eq!(compacted.next_offset(), frame.next_offset());
+        let round_tripped = filter.filter(&compacted, keep_even);
         assert_eq!(
             round_tripped.map(|round_tripped| (round_tripped.kept, round_tripped.removed)),
             Ok((filtered.kept, 0))

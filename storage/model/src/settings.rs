@@ -149,7 +149,7 @@ impl TopicSettings {
         let canonical = setting.values.canonical(value.trim());
         let canonical = canonical.ok_or_else(|| error(format!("must be {}", setting.values)))?;
         (setting.store)(self, &canonical);
-        match canonical == (setting.show)(self) {
+        match canonical == (setting.format)(self) {
             true => self.asked.remove(setting.name),
             false => self.asked.insert(setting.name, canonical),
         };
@@ -169,7 +169,7 @@ impl TopicSettings {
 
     fn reported(&self, setting: &SettingDefinition) -> String {
         let requested = self.asked.get(setting.name);
-        requested.cloned().unwrap_or_else(|| (setting.show)(self))
+        requested.cloned().unwrap_or_else(|| (setting.format)(self))
     }
 
     /// Returns the name and value of every setting, sorted by name.
@@ -184,12 +184,12 @@ impl TopicSettings {
     /// Returns the limits that these settings place on a batch.
     #[must_use]
     pub fn produce_limits(&self) -> ProduceLimits {
-        let long = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+        let to_long = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         ProduceLimits {
             max_message_bytes: self.max_message_bytes as usize,
             timestamp_type: self.message_timestamp_type,
-            timestamp_before_max_ms: long(self.message_timestamp_before_max_ms),
-            timestamp_after_max_ms: long(self.message_timestamp_after_max_ms),
+            timestamp_before_max_ms: to_long(self.message_timestamp_before_max_ms),
+            timestamp_after_max_ms: to_long(self.message_timestamp_after_max_ms),
         }
     }
 }

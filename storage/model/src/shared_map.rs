@@ -51,9 +51,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.get(key)?;
         let removed = Arc::make_mut(&mut self.root).remove(key);
         while let Node::Branch(children) = &*self.root
-            && let [(_, only)] = &children[..]
+            && let [(_, child)] = &children[..]
         {
-            self.root = Arc::clone(only);
+            self.root = Arc::clone(child);
         }
         self.len -= 1;
         removed
@@ -71,7 +71,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
                     return search(entries, key).ok().map(|at| &mut entries[at].1);
                 }
                 Node::Branch(children) => {
-                    let at = route(children, key);
+                    let at = child_index(children, key);
                     node = &mut children[at].1;
                 }
             }
@@ -89,7 +89,7 @@ impl<K: Ord, V> SharedMap<K, V> {
         loop {
             match node {
                 Node::Leaf(entries) => return search(entries, key).ok().map(|at| &entries[at].1),
-                Node::Branch(children) => node = &children[route(children, key)].1,
+                Node::Branch(children) => node = &children[child_index(children, key)].1,
             }
         }
     }
@@ -119,7 +119,7 @@ impl<K: Ord, V> SharedMap<K, V> {
                     return Entries { branches, leaf };
                 }
                 Node::Branch(children) => {
-                    let at = route(children, first);
+                    let at = child_index(children, first);
                     branches.push(children[at + 1..].iter());
                     node = &children[at].1;
                 }
@@ -147,15 +147,15 @@ impl<K: Ord, V> SharedMap<K, V> {
         keys
     }
 
-    fn has_node(&self, wanted: &Arc<Node<K, V>>) -> bool {
-        let Some(key) = wanted.first_key() else {
+    fn has_node(&self, target: &Arc<Node<K, V>>) -> bool {
+        let Some(key) = target.first_key() else {
             return false;
         };
         let mut node = &self.root;
-        while !Arc::ptr_eq(node, wanted) {
+        while !Arc::ptr_eq(node, target) {
             match &**node {
                 Node::Leaf(_) => return false,
-                Node::Branch(children) => node = &children[route(children, key)].1,
+                Node::Branch(children) => node = &children[child_index(children, key)].1,
             }
         }
         true
@@ -208,7 +208,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 }
             },
             Self::Branch(children) => {
-                let at = route(children, &key);
+                let at = child_index(children, &key);
                 let child = Arc::make_mut(&mut children[at].1);
                 let previous = child.insert(key, value);
                 if let Some(right) = child.split() {
@@ -226,7 +226,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         match self {
             Self::Leaf(entries) => search(entries, key).ok().map(|at| entries.remove(at).1),
             Self::Branch(children) => {
-                let at = route(children, key);
+                let at = child_index(children, key);
                 let removed = Arc::make_mut(&mut children[at].1).remove(key);
                 if children[at].1.first_key().is_none() {
                     children.remove(at);
@@ -274,7 +274,7 @@ fn search<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Resu
 }
 
 /// Returns the index of the child that covers `key`.
-fn route<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
+fn child_index<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
     children[1..].partition_point(|(bound, _)| bound.borrow() <= key)
 }
 

@@ -78,14 +78,14 @@ pub fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Returns the number in `text` multiplied by its unit, or by `bare` if it has no unit.
-fn in_units(text: &str, units: &[(&str, u64)], bare: u64) -> Option<u64> {
+/// Returns the number in `text` multiplied by its unit, or by `default_factor` if it has no unit.
+fn in_units(text: &str, units: &[(&str, u64)], default_factor: u64) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');
     let (number, unit) = text.split_at(end.unwrap_or(text.len()));
     let unit = unit.trim().to_lowercase();
     let factor = match unit.as_str() {
-        "" => bare,
+        "" => default_factor,
         _ => units.iter().find(|(name, _)| *name == unit)?.1,
     };
     let (whole, fraction) = match number.split_once('.') {

@@ -1,6 +1,6 @@
 //! Hexadecimal encoding, and byte order marks in text files.
 
-const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
+const UTF8_BOM: &[u8] = b"\xEF\xBB\xBF";
 
 /// Encodes bytes as lowercase hexadecimal.
 #[must_use]
@@ -30,15 +30,15 @@ pub fn unhex(text: &str) -> Option<Vec<u8>> {
 /// Returns the bytes without a leading UTF-8 byte order mark.
 #[must_use]
 pub fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes)
+    bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes)
 }
 
 /// Converts a file's content to UTF-8 without a byte order mark. Content that is neither UTF-16 nor
 /// marked is returned unchanged, even if invalid.
 #[must_use]
 pub fn to_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
-    if bytes.starts_with(UTF8_MARK) {
-        bytes.drain(..UTF8_MARK.len());
+    if bytes.starts_with(UTF8_BOM) {
+        bytes.drain(..UTF8_BOM.len());
         return bytes;
     }
     let unit = match bytes[..] {
@@ -84,7 +84,7 @@ mod tests {
             let text = format!("{mark}{text}");
             text.encode_utf16().flat_map(bytes).collect()
         };
-        let marked = [UTF8_MARK, text.as_bytes()].concat();
+        let marked = [UTF8_BOM, text.as_bytes()].concat();
         for bytes in [
             text.as_bytes().to_vec(),
             marked,

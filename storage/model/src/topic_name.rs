@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn legal_names_are_kept() {
+    fn legal_names_are_accepted() {
         let longest = "x".repeat(MAX_TOPIC_NAME_LEN);
         for name in [
             "a",

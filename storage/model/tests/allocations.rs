@@ -56,12 +56,12 @@ fn declared_lengths_are_not_allocated() {
     let snappy = [&xerial[..], &[0x80, 0x80, 0x80, 0x80, 0x02, 0]].concat();
     // A file name that never ends.
     let gzip = [&[0x1f, 0x8b, 8, 8, 0, 0, 0, 0, 0, 3][..], &[b'a'; 300_000]].concat();
-    let hostile = [
+    let malicious = [
         (Compression::Snappy, snappy, 1 << 10),
         (Compression::Gzip, gzip, 512 << 10),
         (Compression::Lz4, lz4_of_one_byte(), 13 << 20),
     ];
-    for (compression, stored, max) in hostile {
+    for (compression, stored, max) in malicious {
         let mut scratch = Decompressor::new();
         let mut rejected = false;
         let cost = allocated(|| {

@@ -8,10 +8,10 @@ use millrace_model::{
     BatchSpec, Compression, EMPTY_FRAME_LEN, EmptyFrame, Frame, FrameFilter, LeaderEpoch, Offset,
     ProducedFrame, ProducerEpoch, ProducerId, ProducerStamp, Sequence, Timestamp, TopicSettings,
 };
-use support::{LOG, NOW, Owned, frame_of, random_records, random_spec, read_all};
+use support::{LOG, NOW, OwnedRecord, frame_of, random_records, random_spec, read_all};
 
 /// Returns the frame as stored at offset `base`.
-fn stored(records: &[Owned], spec: &BatchSpec, base: u64) -> Vec<u8> {
+fn stored(records: &[OwnedRecord], spec: &BatchSpec, base: u64) -> Vec<u8> {
     let mut bytes = frame_of(records, spec);
     let limits = TopicSettings::default().produce_limits();
     let produced = ProducedFrame::check(&mut bytes, LOG.checksum_seed(), &limits, NOW).unwrap();
@@ -20,9 +20,13 @@ fn stored(records: &[Owned], spec: &BatchSpec, base: u64) -> Vec<u8> {
 }
 
 /// Keeps the records whose offsets match the predicate.
-fn filter(by: &mut FrameFilter, frame: &Frame<'_>, stays: impl Fn(u64) -> bool) -> Filtered {
-    let retained = by.filter(frame, |records, retained| {
-        retained.extend(records.map(|record| stays(record.unwrap().offset.0)));
+fn filter(
+    frame_filter: &mut FrameFilter,
+    frame: &Frame<'_>,
+    should_retain: impl Fn(u64) -> bool,
+) -> Filtered {
+    let retained = frame_filter.filter(frame, |records, retained| {
+        retained.extend(records.map(|record| should_retain(record.unwrap().offset.0)));
         Ok(())
     });
     retained.unwrap()
@@ -34,19 +38,19 @@ fn check(bytes: &[u8]) -> Frame<'_> {
 
 #[test]
 fn retained_records_are_unchanged() {
-    let (mut rng, mut by) = (Rng::with_seed(1), FrameFilter::default());
+    let (mut rng, mut frame_filter) = (Rng::with_seed(1), FrameFilter::default());
     for compression in Compression::ALL {
         for _ in 0..50 {
             let records = random_records(&mut rng, true);
             let spec = random_spec(&mut rng, compression);
-            let whole = stored(&records, &spec, 1000);
-            let frame = check(&whole);
-            let every = rng.u64(1..5);
-            let stays = |offset: u64| offset.is_multiple_of(every);
-            let filtered = filter(&mut by, &frame, stays);
+            let original = stored(&records, &spec, 1000);
+            let frame = check(&original);
+            let stride = rng.u64(1..5);
+            let should_retain = |offset: u64| offset.is_multiple_of(stride);
+            let filtered = filter(&mut frame_filter, &frame, should_retain);
             let expected: Vec<_> = read_all(frame.batch())
                 .into_iter()
-                .filter(|record| stays(record.offset))
+                .filter(|record| should_retain(record.offset))
                 .collect();
             assert_eq!(filtered.kept as usize, expected.len());
             assert_eq!((filtered.kept + filtered.removed) as usize, records.len());
@@ -55,17 +59,22 @@ fn retained_records_are_unchanged() {
             }
             let mut out = b"before".to_vec();
             let seed = LOG.checksum_seed();
-            by.write(&frame, Timestamp(77), seed, &mut out).unwrap();
-            let left = check(&out[6..]);
-            assert_eq!(left.len(), out.len() - 6);
-            assert_eq!(read_all(left.batch()), expected);
-            assert_eq!(left.batch().producer(), frame.batch().producer());
-            let (header, before) = (left.header(), frame.header());
+            frame_filter
+                .write(&frame, Timestamp(77), seed, &mut out)
+                .unwrap();
+            let compacted = check(&out[6..]);
+            assert_eq!(compacted.len(), out.len() - 6);
+            assert_eq!(read_all(compacted.batch()), expected);
+            assert_eq!(compacted.batch().producer(), frame.batch().producer());
+            let (header, before) = (compacted.header(), frame.header());
             assert_eq!(header.delete_horizon, Timestamp(77));
-            assert_eq!(left.next_offset(), frame.next_offset());
+            assert_eq!(compacted.next_offset(), frame.next_offset());
             assert_eq!(header.append_timestamp, before.append_timestamp);
             assert!(header.max_timestamp <= before.max_timestamp);
-            assert!(left.len() <= frame.len() + 100, "levels differ a little");
+            assert!(
+                compacted.len() <= frame.len() + 100,
+                "levels differ a little"
+            );
         }
     }
 }
@@ -80,11 +89,13 @@ fn incompressible_records_are_stored_uncompressed() {
         compression: Compression::Gzip,
         ..BatchSpec::default()
     };
-    let whole = stored(&records, &spec, 0);
-    let (frame, mut by, mut out) = (check(&whole), FrameFilter::default(), Vec::new());
-    filter(&mut by, &frame, |offset| offset == 0);
+    let original = stored(&records, &spec, 0);
+    let (frame, mut frame_filter, mut out) = (check(&original), FrameFilter::default(), Vec::new());
+    filter(&mut frame_filter, &frame, |offset| offset == 0);
     let seed = LOG.checksum_seed();
-    by.write(&frame, Timestamp(0), seed, &mut out).unwrap();
+    frame_filter
+        .write(&frame, Timestamp(0), seed, &mut out)
+        .unwrap();
     assert_eq!(check(&out).batch().compression(), Compression::None);
     assert_eq!(read_all(check(&out).batch()), records[..1]);
 }
@@ -114,14 +125,14 @@ fn an_empty_frame_is_valid() {
         producer: Some(stamp(7)),
         ..BatchSpec::default()
     };
-    let whole = stored(&records, &spec, 50);
+    let original = stored(&records, &spec, 50);
     let end = 50 + records.len() as u64;
-    let left = EmptyFrame::of(&check(&whole));
-    assert_eq!(left, empty(50, end, Some(stamp(7))));
-    let bytes = left.encode(LOG.checksum_seed());
+    let emptied = EmptyFrame::of(&check(&original));
+    assert_eq!(emptied, empty(50, end, Some(stamp(7))));
+    let bytes = emptied.encode(LOG.checksum_seed());
     assert_eq!(check(&bytes).len(), EMPTY_FRAME_LEN);
     assert_eq!(read_all(check(&bytes).batch()), []);
-    assert_eq!(EmptyFrame::of(&check(&bytes)), left);
+    assert_eq!(EmptyFrame::of(&check(&bytes)), emptied);
 }
 
 #[test]
@@ -133,11 +144,11 @@ fn compatible_adjacent_empty_frames_are_merged() {
     );
     assert_eq!(first.joined(&empty(20, 25, Some(stamp(0)))), None);
     assert_eq!(empty(0, 10, Some(stamp(0))).joined(&first), None);
-    let later = EmptyFrame {
+    let later_epoch = EmptyFrame {
         epoch: LeaderEpoch(4),
         ..empty(20, 25, None)
     };
-    assert_eq!(first.joined(&later), None);
+    assert_eq!(first.joined(&later_epoch), None);
     let max = 10 + i32::MAX as u64;
     assert!(first.joined(&empty(20, max, None)).is_some());
     assert_eq!(first.joined(&empty(20, max + 1, None)), None);

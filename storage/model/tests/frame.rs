@@ -8,10 +8,10 @@ use millrace_model::{
     Offset, PartitionId, ProduceError, ProducedFrame, RecordBatch, TopicSettings, WriteHeader,
     frame_for_batch,
 };
-use support::{LOG, NOW, Owned, batch_of, frame_of, random_records, random_spec, read_all};
+use support::{LOG, NOW, OwnedRecord, batch_of, frame_of, random_records, random_spec, read_all};
 
 /// A frame as it is stored: assigned offset 1000, epoch 4.
-fn stored(records: &[Owned], spec: &BatchSpec) -> Vec<u8> {
+fn stored(records: &[OwnedRecord], spec: &BatchSpec) -> Vec<u8> {
     let mut bytes = frame_of(records, spec);
     let limits = TopicSettings::default().produce_limits();
     let produced = ProducedFrame::check(&mut bytes, LOG.checksum_seed(), &limits, NOW).unwrap();
@@ -20,7 +20,7 @@ fn stored(records: &[Owned], spec: &BatchSpec) -> Vec<u8> {
 }
 
 #[test]
-fn frames_read_back_with_any_compression() {
+fn frames_round_trip_with_any_compression() {
     for compression in Compression::ALL {
         for seed in 0..100 {
             let mut rng = Rng::with_seed(seed);
@@ -101,7 +101,7 @@ fn a_frame_of_another_log_is_rejected() {
 }
 
 #[test]
-fn a_stored_frame_names_its_offset_and_epoch_twice() {
+fn offset_and_epoch_are_stored_in_frame_and_batch_headers() {
     let mut bytes = stored(
         &random_records(&mut Rng::with_seed(6), true),
         &BatchSpec::default(),
@@ -228,7 +228,7 @@ fn a_sealed_header_that_contradicts_itself_is_rejected() {
 
 #[test]
 fn a_write_header_that_contradicts_itself_is_rejected() {
-    let good = WriteHeader {
+    let valid = WriteHeader {
         magic: WriteHeader::MAGIC,
         checksum: 0,
         frames_len: 160,
@@ -240,7 +240,7 @@ fn a_write_header_that_contradicts_itself_is_rejected() {
         reserved: [0; 2],
     };
     let seed = LOG.checksum_seed();
-    let bytes = good.seal(seed);
+    let bytes = valid.seal(seed);
     assert_eq!(
         WriteHeader::parse(&bytes, seed).unwrap().durable_end,
         Offset(10)
@@ -255,15 +255,15 @@ fn a_write_header_that_contradicts_itself_is_rejected() {
     let rejected = [
         WriteHeader {
             durable_end: Offset(11),
-            ..good
+            ..valid
         },
         WriteHeader {
             reserved: [0, 1],
-            ..good
+            ..valid
         },
         WriteHeader {
             frames_len: 161,
-            ..good
+            ..valid
         },
     ];
     for header in rejected {

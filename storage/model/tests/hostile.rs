@@ -41,8 +41,11 @@ fn decompression_bombs_stop_at_the_limit() {
         let error = batch.records(&mut scratch, LIMIT).unwrap_err();
         let expected = CompressionError::TooLarge { limit: LIMIT };
         assert_eq!(error, BatchError::Compression(expected), "{compression}");
-        let held = scratch.capacity();
-        assert!(held <= 4 * LIMIT, "{compression} holds {held} bytes");
+        let capacity = scratch.capacity();
+        assert!(
+            capacity <= 4 * LIMIT,
+            "{compression} holds {capacity} bytes"
+        );
         assert_eq!(
             batch.records(&mut scratch, BOMB_LEN + 100).unwrap().count(),
             1
@@ -119,7 +122,7 @@ fn a_declared_length_allocates_nothing_by_itself() {
 }
 
 #[test]
-fn both_kinds_of_snappy_are_read() {
+fn raw_and_xerial_snappy_are_decoded() {
     let records = b"raw snappy, as some clients write it, without the framing of Java's";
     let raw = snap::raw::Encoder::new().compress_vec(records).unwrap();
     let mut scratch = Decompressor::new();
@@ -177,7 +180,7 @@ fn batch_of_body(body: &[u8]) -> Vec<u8> {
 #[test]
 fn inconsistent_records_are_rejected() {
     // attributes, timestamp, offset, key (null), value (null), no headers
-    let good: &[u8] = &[0, 0, 0, 1, 1, 0];
+    let valid: &[u8] = &[0, 0, 0, 1, 1, 0];
     let rejected: [(&[u8], &str); 10] = [
         (
             &[0, 0, 2, 1, 1, 0],
@@ -200,20 +203,27 @@ fn inconsistent_records_are_rejected() {
         (&[0, 0, 0, 1, 1, 0, 0], "bytes remain after its headers"),
     ];
     let mut scratch = Decompressor::new();
-    let batch = batch_of_body(good);
+    let batch = batch_of_body(valid);
     RecordBatch::check(&batch)
         .unwrap()
         .unpack(&mut scratch, LIMIT)
         .and_then(|records| records.survey())
         .unwrap();
-    for (body, what) in rejected {
+    for (body, reason) in rejected {
         let batch = batch_of_body(body);
         let batch = RecordBatch::check(&batch).unwrap();
         let error = batch
             .unpack(&mut scratch, LIMIT)
             .and_then(|records| records.survey())
             .unwrap_err();
-        assert_eq!(error, BatchError::Record { index: 0, what }, "{body:?}");
+        assert_eq!(
+            error,
+            BatchError::Record {
+                index: 0,
+                what: reason
+            },
+            "{body:?}"
+        );
         let read: Vec<_> = batch.records(&mut scratch, LIMIT).unwrap().collect();
         assert_eq!(read.len(), 1, "the walk ends after an error");
     }
@@ -253,8 +263,17 @@ fn two_records_at_one_offset_are_rejected() {
     let read: Vec<_> = records
         .map(|record| record.map(|record| record.offset.0))
         .collect();
-    let what = "its offset is out of order";
-    assert_eq!(read, [Ok(0), Err(BatchError::Record { index: 1, what })]);
+    let reason = "its offset is out of order";
+    assert_eq!(
+        read,
+        [
+            Ok(0),
+            Err(BatchError::Record {
+                index: 1,
+                what: reason
+            })
+        ]
+    );
 }
 
 #[test]
@@ -268,9 +287,9 @@ fn offsets_above_the_signed_range_are_rejected() {
 
 #[test]
 fn lengths_of_batches_are_bounded() {
-    let good = batch_of_body(&[0, 0, 0, 1, 1, 0]);
+    let valid = batch_of_body(&[0, 0, 0, 1, 1, 0]);
     for declared in [-1, 0, 48, i32::MIN, i32::MAX] {
-        let mut batch = good.clone();
+        let mut batch = valid.clone();
         batch[8..12].copy_from_slice(&declared.to_be_bytes());
         let error = RecordBatch::check(&batch).unwrap_err();
         assert!(
@@ -278,10 +297,12 @@ fn lengths_of_batches_are_bounded() {
             "{declared}: {error}"
         );
     }
-    let longer = [&good[..], &[0]].concat();
+    let longer = [&valid[..], &[0]].concat();
     assert_eq!(
         RecordBatch::check(&longer).unwrap_err(),
-        BatchError::Length { stated: good.len() }
+        BatchError::Length {
+            stated: valid.len()
+        }
     );
 }
 

@@ -8,11 +8,11 @@ use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records as theirs;
 use millrace_model::{Compression, RecordBatch};
-use support::{Owned, batch_of, random_records, random_spec, read_all};
+use support::{OwnedRecord, batch_of, random_records, random_spec, read_all};
 
 const ROUNDS: u64 = 60;
 
-fn their_compression(compression: Compression) -> theirs::Compression {
+fn oracle_compression(compression: Compression) -> theirs::Compression {
     match compression {
         Compression::None => theirs::Compression::None,
         Compression::Gzip => theirs::Compression::Gzip,
@@ -22,7 +22,7 @@ fn their_compression(compression: Compression) -> theirs::Compression {
     }
 }
 
-fn their_record(record: &Owned) -> theirs::Record {
+fn oracle_record(record: &OwnedRecord) -> theirs::Record {
     let headers = record.headers.iter().map(|(key, value)| {
         (
             StrBytes::from_string(key.clone()),
@@ -46,12 +46,12 @@ fn their_record(record: &Owned) -> theirs::Record {
     }
 }
 
-fn our_record(record: &theirs::Record) -> Owned {
+fn from_oracle_record(record: &theirs::Record) -> OwnedRecord {
     let headers = record
         .headers
         .iter()
         .map(|(key, value)| (key.to_string(), value.as_ref().map(|value| value.to_vec())));
-    Owned {
+    OwnedRecord {
         offset: u64::try_from(record.offset).unwrap(),
         timestamp: record.timestamp,
         key: record.key.as_ref().map(|key| key.to_vec()),
@@ -70,7 +70,7 @@ fn the_oracle_reads_millrace_batches() {
             let mut batch = Bytes::from(batch_of(&records, &spec));
             let decoded = theirs::RecordBatchDecoder::decode(&mut batch).unwrap();
             assert!(batch.is_empty());
-            assert_eq!(decoded.compression, their_compression(compression));
+            assert_eq!(decoded.compression, oracle_compression(compression));
             let stamp = decoded
                 .records
                 .first()
@@ -79,7 +79,7 @@ fn the_oracle_reads_millrace_batches() {
                 .producer
                 .map_or((-1, -1), |stamp| (stamp.id.0, stamp.base_sequence.0));
             assert_eq!(stamp, Some(expected), "{compression} {seed}");
-            let decoded: Vec<_> = decoded.records.iter().map(our_record).collect();
+            let decoded: Vec<_> = decoded.records.iter().map(from_oracle_record).collect();
             assert_eq!(decoded, records, "{compression} {seed}");
         }
     }
@@ -90,13 +90,13 @@ fn millrace_reads_oracle_batches() {
     for compression in Compression::ALL {
         for seed in 0..ROUNDS {
             let records = random_records(&mut fastrand::Rng::with_seed(seed), false);
-            let theirs: Vec<_> = records.iter().map(their_record).collect();
+            let oracle_records: Vec<_> = records.iter().map(oracle_record).collect();
             let options = theirs::RecordEncodeOptions {
                 version: 2,
-                compression: their_compression(compression),
+                compression: oracle_compression(compression),
             };
             let mut out = BytesMut::new();
-            theirs::RecordBatchEncoder::encode(&mut out, &theirs, &options).unwrap();
+            theirs::RecordBatchEncoder::encode(&mut out, &oracle_records, &options).unwrap();
             let batch = RecordBatch::check(&out).unwrap();
             assert_eq!(batch.compression(), compression);
             let stamp = batch.producer().unwrap();
@@ -117,20 +117,20 @@ fn uncompressed_bytes_match_the_oracle() {
         records
             .iter_mut()
             .for_each(|record| record.timestamp += 200_000 * record.offset as i64);
-        let theirs = records.iter().map(|record| theirs::Record {
+        let oracle_records = records.iter().map(|record| theirs::Record {
             producer_id: -1,
             producer_epoch: -1,
             sequence: i32::try_from(record.offset).unwrap() - 1,
-            ..their_record(record)
+            ..oracle_record(record)
         });
-        let theirs: Vec<_> = theirs.collect();
+        let oracle_records: Vec<_> = oracle_records.collect();
         let options = theirs::RecordEncodeOptions {
             version: 2,
             compression: theirs::Compression::None,
         };
         let mut out = BytesMut::new();
-        theirs::RecordBatchEncoder::encode(&mut out, &theirs, &options).unwrap();
-        let ours = batch_of(&records, &millrace_model::BatchSpec::default());
-        assert_eq!(ours, out.to_vec(), "{seed}");
+        theirs::RecordBatchEncoder::encode(&mut out, &oracle_records, &options).unwrap();
+        let millrace_batch = batch_of(&records, &millrace_model::BatchSpec::default());
+        assert_eq!(millrace_batch, out.to_vec(), "{seed}");
     }
 }

@@ -156,15 +156,15 @@ fn patched(mut batch: Vec<u8>, at: usize, value: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn timestamps_keep_within_their_bounds() {
+fn timestamp_bounds_are_enforced() {
     let limits = ProduceLimits {
         timestamp_before_max_ms: 500_000,
         ..limits()
     };
     let latest = NOW.0 + limits.timestamp_after_max_ms;
     let earliest = NOW.0 - limits.timestamp_before_max_ms;
-    for good in [[NOW.0, latest, earliest], [-1, -1, -1], [NOW.0, -1, NOW.0]] {
-        assert_eq!(produce(&batch_at(&good), &limits), Ok(()), "{good:?}");
+    for valid in [[NOW.0, latest, earliest], [-1, -1, -1], [NOW.0, -1, NOW.0]] {
+        assert_eq!(produce(&batch_at(&valid), &limits), Ok(()), "{valid:?}");
     }
     for bad in [latest + 1, i64::MAX, earliest - 1, i64::MIN] {
         for at in 0..3 {
@@ -181,10 +181,10 @@ fn the_max_timestamp_comes_from_the_records_not_the_header() {
     let seed = LOG.checksum_seed();
     let right = batch_at(&[NOW.0 - 5, NOW.0 + 60, NOW.0]);
     let stored = |batch: &[u8]| {
-        let mut room = room_for(batch);
-        let frame = ProducedFrame::check_batch(&mut room, batch.len(), seed, &limits(), NOW);
+        let mut buffer = buffer_for(batch);
+        let frame = ProducedFrame::check_batch(&mut buffer, batch.len(), seed, &limits(), NOW);
         frame.unwrap().assign(Offset(7), LeaderEpoch(3), NOW);
-        room
+        buffer
     };
     let expected = stored(&right);
     let frame = Frame::check_stored(&expected, seed).unwrap();
@@ -211,8 +211,8 @@ fn a_client_that_claims_log_append_time_gets_the_kafka_error() {
     let dated = claims(&[NOW.0]);
     assert_eq!(code(&dated, &log_append_time), ErrorCode::InvalidTimestamp);
     assert_eq!(code(&claims(&[-1]), &limits()), ErrorCode::InvalidTimestamp);
-    let (seed, mut room) = (LOG.checksum_seed(), room_for(&dated));
-    let frame = ProducedFrame::check_batch(&mut room, dated.len(), seed, &limits(), NOW);
+    let (seed, mut buffer) = (LOG.checksum_seed(), buffer_for(&dated));
+    let frame = ProducedFrame::check_batch(&mut buffer, dated.len(), seed, &limits(), NOW);
     let frame = frame.unwrap().assign(Offset(7), LeaderEpoch(3), NOW);
     let attributes = frame.batch().header().attributes;
     assert_eq!(attributes.timestamp_type(), TimestampType::CreateTime);
@@ -220,22 +220,22 @@ fn a_client_that_claims_log_append_time_gets_the_kafka_error() {
 
 #[test]
 fn records_that_no_consumer_could_read_are_rejected() {
-    let good = batch_at(&[NOW.0; 3]);
+    let valid = batch_at(&[NOW.0; 3]);
     // Each record has 12 bytes: length, attributes, timestamp, offset, no key, 5 bytes of value, no headers.
     let record = |index: usize| 61 + index * 12;
-    let one_more = [good.clone(), good[record(0)..record(1)].to_vec()].concat();
+    let one_more = [valid.clone(), valid[record(0)..record(1)].to_vec()].concat();
     let len = i32::try_from(one_more.len() - 12).unwrap();
     let cases = [
-        ("a length", patched(good.clone(), record(1), &[30])),
-        ("an offset", patched(good.clone(), record(1) + 3, &[4])),
-        ("a value", patched(good.clone(), record(2) + 5, &[60])),
-        ("rubbish", patched(good.clone(), record(0), &[0x7F; 36])),
+        ("a length", patched(valid.clone(), record(1), &[30])),
+        ("an offset", patched(valid.clone(), record(1) + 3, &[4])),
+        ("a value", patched(valid.clone(), record(2) + 5, &[60])),
+        ("rubbish", patched(valid.clone(), record(0), &[0x7F; 36])),
         ("one more", patched(one_more, 8, &len.to_be_bytes())),
     ];
-    assert_eq!(produce(&good, &limits()), Ok(()));
-    for (what, batch) in cases {
+    assert_eq!(produce(&valid, &limits()), Ok(()));
+    for (case, batch) in cases {
         let error = produce(&batch, &limits()).unwrap_err();
-        assert_eq!(error.code(), ErrorCode::InvalidRecord, "{what}: {error}");
+        assert_eq!(error.code(), ErrorCode::InvalidRecord, "{case}: {error}");
     }
 }
 
@@ -282,10 +282,10 @@ fn a_wrong_crc_is_rejected() {
 }
 
 /// Returns a frame buffer that contains `batch` and is otherwise filled with garbage.
-fn room_for(batch: &[u8]) -> Vec<u8> {
-    let mut room = vec![0xEE; frame_len_for(batch.len()).unwrap()];
-    room[FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch.len()].copy_from_slice(batch);
-    room
+fn buffer_for(batch: &[u8]) -> Vec<u8> {
+    let mut buffer = vec![0xEE; frame_len_for(batch.len()).unwrap()];
+    buffer[FRAME_HEADER_LEN..FRAME_HEADER_LEN + batch.len()].copy_from_slice(batch);
+    buffer
 }
 
 #[test]
@@ -295,39 +295,43 @@ fn an_unframed_batch_converts_to_the_native_frame() {
         let mut records = random_records(&mut fastrand::Rng::with_seed(cut), true);
         records.truncate(1 + cut as usize);
         let batch = batch_of(&records, &BatchSpec::default());
-        let (mut framed, mut bare) = (frame_for_batch(LOG, &batch).unwrap(), room_for(&batch));
+        let (mut framed, mut unframed) =
+            (frame_for_batch(LOG, &batch).unwrap(), buffer_for(&batch));
         let of_frame = ProducedFrame::check(&mut framed, seed, &limits(), NOW).unwrap();
         of_frame.assign(Offset(7), LeaderEpoch(3), NOW);
         let of_batch =
-            ProducedFrame::check_batch(&mut bare, batch.len(), seed, &limits(), NOW).unwrap();
+            ProducedFrame::check_batch(&mut unframed, batch.len(), seed, &limits(), NOW).unwrap();
         of_batch.assign(Offset(7), LeaderEpoch(3), NOW);
-        assert_eq!(framed, bare);
+        assert_eq!(framed, unframed);
     }
 }
 
 #[test]
 fn an_unframed_batch_gets_the_same_validation() {
     let check = |batch: &[u8], len: usize, limits: &ProduceLimits| {
-        let mut room = room_for(batch);
-        ProducedFrame::check_batch(&mut room, len, LOG.checksum_seed(), limits, NOW)
+        let mut buffer = buffer_for(batch);
+        ProducedFrame::check_batch(&mut buffer, len, LOG.checksum_seed(), limits, NOW)
             .map(|_| ())
             .unwrap_err()
             .code()
     };
-    let good = batch_with(0, &[]);
+    let valid = batch_with(0, &[]);
     let small = ProduceLimits {
-        max_message_bytes: good.len() - 1,
+        max_message_bytes: valid.len() - 1,
         ..limits()
     };
-    assert_eq!(check(&good, good.len(), &small), ErrorCode::MessageTooLarge);
-    let mut damaged = good.clone();
+    assert_eq!(
+        check(&valid, valid.len(), &small),
+        ErrorCode::MessageTooLarge
+    );
+    let mut damaged = valid.clone();
     *damaged.last_mut().unwrap() ^= 1;
     assert_eq!(
-        check(&damaged, good.len(), &limits()),
+        check(&damaged, valid.len(), &limits()),
         ErrorCode::CorruptMessage
     );
     assert_eq!(
-        check(&good, good.len() - 32, &limits()),
+        check(&valid, valid.len() - 32, &limits()),
         ErrorCode::CorruptMessage
     );
     let control = batch_with(ATTRIBUTES, &(1_u16 << 5).to_be_bytes());
@@ -335,9 +339,9 @@ fn an_unframed_batch_gets_the_same_validation() {
         check(&control, control.len(), &limits()),
         ErrorCode::InvalidRecord
     );
-    let late = batch_at(&[NOW.0, i64::MAX]);
+    let future_batch = batch_at(&[NOW.0, i64::MAX]);
     assert_eq!(
-        check(&late, late.len(), &limits()),
+        check(&future_batch, future_batch.len(), &limits()),
         ErrorCode::InvalidTimestamp
     );
 }

@@ -14,7 +14,7 @@ fn resolve(overrides: &[(&str, &str)]) -> Result<TopicSettings, SettingError> {
 
 #[test]
 fn the_defaults() {
-    let shown: Vec<_> = TopicSettings::default()
+    let entries: Vec<_> = TopicSettings::default()
         .entries()
         .into_iter()
         .map(|(name, value)| format!("{name}={value}"))
@@ -61,11 +61,11 @@ fn the_defaults() {
         "unclean.leader.election.enable=false",
         "write.caching=false",
     ];
-    assert_eq!(shown, expected);
+    assert_eq!(entries, expected);
 }
 
 #[test]
-fn each_setting_is_set_and_shown() {
+fn each_setting_round_trips() {
     let values = [
         ("cleanup.policy", "compact,delete"),
         ("compression.gzip.level", "6"),
@@ -109,12 +109,12 @@ fn each_setting_is_set_and_shown() {
         ("write.caching", "true"),
     ];
     let settings = resolve(&values).unwrap();
-    let shown = settings.entries();
-    let shown: Vec<_> = shown
+    let entries = settings.entries();
+    let entries: Vec<_> = entries
         .iter()
         .map(|(name, value)| (*name, value.as_str()))
         .collect();
-    assert_eq!(shown, values);
+    assert_eq!(entries, values);
     let limits = settings.produce_limits();
     assert_eq!(
         (limits.max_message_bytes, limits.timestamp_type),
@@ -238,7 +238,7 @@ fn rejections_describe_valid_values() {
 }
 
 #[test]
-fn a_setting_given_twice_is_rejected() {
+fn a_duplicate_setting_is_rejected() {
     let error = resolve(&[("segment.ms", "1"), ("flush.ms", "1"), ("segment.ms", "1")]);
     assert_eq!(error.unwrap_err().why, "is given more than once");
 }
@@ -260,7 +260,7 @@ fn min_compaction_lag_cannot_exceed_max_lag() {
 }
 
 #[test]
-fn values_are_kept_as_kafka_writes_them() {
+fn values_are_stored_in_kafka_format() {
     for (name, typed, expected) in [
         ("retention.ms", "7 days", "604800000"),
         ("retention.bytes", " 1GB", "1073741824"),
@@ -284,9 +284,9 @@ fn values_are_kept_as_kafka_writes_them() {
             "{typed}"
         );
         let settings = resolve(&[(name, typed)]).unwrap();
-        let shown = settings.entries();
+        let entries = settings.entries();
         assert!(
-            shown.contains(&(name, expected.to_owned())),
+            entries.contains(&(name, expected.to_owned())),
             "{name}={typed}"
         );
     }

@@ -96,11 +96,12 @@ fn validate(batch: &[u8], transactions: Transactions) -> Result<(), ProduceError
     let mut frame = frame_for_batch(LOG, batch).unwrap();
     let result = ProducedFrame::check_with(&mut frame, seed, &limits, NOW, transactions);
     let result = result.map(|_| ());
-    let mut room = vec![0; frame_len_for(batch.len()).unwrap()];
-    room[FRAME_HEADER_LEN..][..batch.len()].copy_from_slice(batch);
+    let mut buffer = vec![0; frame_len_for(batch.len()).unwrap()];
+    buffer[FRAME_HEADER_LEN..][..batch.len()].copy_from_slice(batch);
     let len = batch.len();
-    let alone = ProducedFrame::check_batch_with(&mut room, len, seed, &limits, NOW, transactions);
-    assert_eq!(alone.map(|_| ()), result);
+    let batch_result =
+        ProducedFrame::check_batch_with(&mut buffer, len, seed, &limits, NOW, transactions);
+    assert_eq!(batch_result.map(|_| ()), result);
     result
 }
 

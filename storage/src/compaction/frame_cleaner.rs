@@ -1,7 +1,7 @@
 //! Filters one frame at a time. Does no I/O and holds no borrowed state, so that a large compressed
 //! batch can be processed on another thread.
 
-use super::{Aborted, RecordFilter, Unfinished};
+use super::{Aborted, OpenTransactions, RecordFilter};
 use millrace_model::batch::Filtered;
 use millrace_model::{Frame, FrameFilter, Timestamp};
 use std::sync::Arc;
@@ -12,9 +12,9 @@ pub(crate) enum FilteredFrame {
     /// The whole frame, possibly with a new delete horizon.
     Whole { delete_horizon: Timestamp },
     /// A rewritten frame without the `removed` records.
-    Part { frame: Vec<u8>, removed: u32 },
+    Partial { frame: Vec<u8>, removed: u32 },
     /// No records; all `removed` records were dropped.
-    Nothing { removed: u32 },
+    Empty { removed: u32 },
 }
 
 /// Removes obsolete records from frames, reusing its buffers between them.
@@ -23,7 +23,7 @@ pub(crate) struct FrameCleaner {
     pub(crate) filter: FrameFilter,
     pub(crate) seed: u32,
     pub(crate) aborted: Arc<Aborted>,
-    pub(crate) unfinished: Unfinished,
+    pub(crate) open_transactions: OpenTransactions,
 }
 
 impl FrameCleaner {
@@ -32,33 +32,34 @@ impl FrameCleaner {
         let batch = frame.batch();
         let attributes = batch.header().attributes;
         if attributes.is_control() {
-            return self.pass_marker(frame);
+            return self.filter_marker(frame);
         }
         if !attributes.is_transactional() {
-            return self.pass_records(frame);
+            return self.filter_records(frame);
         }
-        let left = match self.aborted.has(frame) {
-            true => FilteredFrame::Nothing {
+        let filtered = match self.aborted.has(frame) {
+            true => FilteredFrame::Empty {
                 removed: frame.header().record_count,
             },
-            false => self.pass_records(frame),
+            false => self.filter_records(frame),
         };
-        if !matches!(left, FilteredFrame::Nothing { .. }) {
-            self.unfinished.stays(batch.header().producer_id);
+        if !matches!(filtered, FilteredFrame::Empty { .. }) {
+            self.open_transactions
+                .mark_retained(batch.header().producer_id);
         }
-        left
+        filtered
     }
 
     /// Handles a control batch. Its key is a record type, not one of the topic's keys.
-    fn pass_marker(&mut self, frame: &Frame<'_>) -> FilteredFrame {
+    fn filter_marker(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let (header, batch) = (frame.header(), frame.batch());
-        if self.unfinished.ends(batch.header().producer_id) {
+        if self.open_transactions.ends(batch.header().producer_id) {
             let delete_horizon = Timestamp::default();
             return FilteredFrame::Whole { delete_horizon };
         }
         let is_copied = header.next_offset() <= self.record_filter.tombstones_from;
-        match is_copied && self.record_filter.is_over(header.delete_horizon) {
-            true => FilteredFrame::Nothing {
+        match is_copied && self.record_filter.is_expired(header.delete_horizon) {
+            true => FilteredFrame::Empty {
                 removed: header.record_count,
             },
             false => FilteredFrame::Whole {
@@ -69,34 +70,36 @@ impl FrameCleaner {
         }
     }
 
-    fn pass_records(&mut self, frame: &Frame<'_>) -> FilteredFrame {
+    fn filter_records(&mut self, frame: &Frame<'_>) -> FilteredFrame {
         let header = frame.header();
-        let (known, mut has_deletion) = (header.delete_horizon, false);
-        let filtered = self.filter.filter(frame, |records, stays| {
-            has_deletion |= self.record_filter.select_records(records, known, stays)?;
+        let (current_horizon, mut has_deletion) = (header.delete_horizon, false);
+        let filtered = self.filter.filter(frame, |records, retain_flags| {
+            has_deletion |=
+                self.record_filter
+                    .select_records(records, current_horizon, retain_flags)?;
             Ok(())
         });
         let delete_horizon = match has_deletion {
             true => self
                 .record_filter
-                .delete_horizon(known, header.next_offset()),
+                .delete_horizon(current_horizon, header.next_offset()),
             false => Timestamp::default(),
         };
         match filtered {
             // Keep an unreadable batch unchanged and leave it to consumers.
             Err(_) => FilteredFrame::Whole {
-                delete_horizon: known,
+                delete_horizon: current_horizon,
             },
-            Ok(Filtered { kept: 0, removed }) => FilteredFrame::Nothing { removed },
+            Ok(Filtered { kept: 0, removed }) => FilteredFrame::Empty { removed },
             Ok(Filtered { removed: 0, .. }) => FilteredFrame::Whole { delete_horizon },
             Ok(Filtered { removed, .. }) => {
-                let mut left = Vec::new();
+                let mut retained = Vec::new();
                 match self
                     .filter
-                    .write(frame, delete_horizon, self.seed, &mut left)
+                    .write(frame, delete_horizon, self.seed, &mut retained)
                 {
-                    Ok(()) => FilteredFrame::Part {
-                        frame: left,
+                    Ok(()) => FilteredFrame::Partial {
+                        frame: retained,
                         removed,
                     },
                     Err(_) => FilteredFrame::Whole { delete_horizon },

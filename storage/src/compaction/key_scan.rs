@@ -13,7 +13,7 @@ pub(crate) struct KeyMapBuilder {
     /// The first dirty offset.
     from: Offset,
     /// Records buffered for a batched insertion.
-    few: Vec<(KeyHash, Offset)>,
+    lookup_batch: Vec<(KeyHash, Offset)>,
     pub(super) aborted: Arc<Aborted>,
 }
 
@@ -24,7 +24,7 @@ impl KeyMapBuilder {
             newest: NewestOffsets::new(dirty.end.0 - dirty.start.0, memory),
             scratch: Decompressor::new(),
             from: dirty.start,
-            few: Vec::with_capacity(LOOKUP_BATCH),
+            lookup_batch: Vec::with_capacity(LOOKUP_BATCH),
             aborted,
         }
     }
@@ -43,12 +43,12 @@ impl KeyMapBuilder {
                 .filter(|record| record.offset >= self.from)
                 .peekable();
             while full_at.is_none() && dirty.peek().is_some() {
-                let few = dirty.by_ref().take(LOOKUP_BATCH);
-                let keyed =
-                    few.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
-                self.few.clear();
-                self.few.extend(keyed);
-                full_at = self.newest.note(&self.few);
+                let chunk = dirty.by_ref().take(LOOKUP_BATCH);
+                let entries =
+                    chunk.filter_map(|record| Some((self.newest.hash(record.key?), record.offset)));
+                self.lookup_batch.clear();
+                self.lookup_batch.extend(entries);
+                full_at = self.newest.note(&self.lookup_batch);
             }
             Ok(())
         });

@@ -28,15 +28,15 @@ pub(crate) const LOOKUP_BATCH: usize = 32;
 pub(crate) struct NewestOffsets {
     hasher: SipHasher13,
     slots: Vec<Slot>,
-    free: u64,
+    free_slots: u64,
 }
 
 impl NewestOffsets {
     /// Creates a table for at most `keys` keys, using at most `memory` bytes.
     pub(crate) fn new(keys: u64, memory: usize) -> Self {
-        let affordable = (memory / size_of::<Slot>()) as u64;
-        let wanted = keys.div_ceil(FILLED_OF - 1).saturating_mul(FILLED_OF);
-        let slots = wanted.min(affordable).max(MIN_SLOTS);
+        let max_slots = (memory / size_of::<Slot>()) as u64;
+        let needed_slots = keys.div_ceil(FILLED_OF - 1).saturating_mul(FILLED_OF);
+        let slots = needed_slots.min(max_slots).max(MIN_SLOTS);
         let random = || RandomState::new().build_hasher().finish();
         Self {
             hasher: SipHasher13::new_with_keys(random(), random()),
@@ -44,7 +44,7 @@ impl NewestOffsets {
                 [0; 3];
                 usize::try_from(slots).expect("the size is below the memory limit")
             ],
-            free: slots / FILLED_OF * (FILLED_OF - 1),
+            free_slots: slots / FILLED_OF * (FILLED_OF - 1),
         }
     }
 
@@ -66,10 +66,10 @@ impl NewestOffsets {
         for (key, offset) in records {
             let at = self.slot_of(*key);
             if self.slots[at][2] == 0 {
-                if self.free == 0 {
+                if self.free_slots == 0 {
                     return Some(*offset);
                 }
-                self.free -= 1;
+                self.free_slots -= 1;
             }
             self.slots[at] = [key.0[0], key.0[1], offset.0 + 1];
         }
@@ -85,7 +85,7 @@ impl NewestOffsets {
     /// Prefetches the slots of several keys. The table is larger than the CPU caches, so each
     /// lookup would otherwise stall separately.
     pub(crate) fn fetch(&self, keys: impl Iterator<Item = KeyHash>) {
-        let fetched = keys.fold(0, |all, key| all ^ self.slots[self.first_slot(key)][2]);
+        let fetched = keys.fold(0, |acc, key| acc ^ self.slots[self.first_slot(key)][2]);
         std::hint::black_box(fetched);
     }
 
@@ -112,7 +112,7 @@ impl NewestOffsets {
 mod tests {
     use super::*;
 
-    fn note(table: &mut NewestOffsets, key: u64, offset: u64) -> bool {
+    fn insert(table: &mut NewestOffsets, key: u64, offset: u64) -> bool {
         let key = table.hash(&key.to_le_bytes());
         table.note(&[(key, Offset(offset))]).is_none()
     }
@@ -125,21 +125,21 @@ mod tests {
     #[test]
     fn the_newest_offset_of_each_key() {
         let mut table = NewestOffsets::new(1000, usize::MAX);
-        assert!((0..5000).all(|offset| note(&mut table, offset % 1000, offset)));
+        assert!((0..5000).all(|offset| insert(&mut table, offset % 1000, offset)));
         assert!((0..1000).all(|key| newest(&table, key) == Some(4000 + key)));
         assert_eq!(newest(&table, 1000), None);
     }
 
     #[test]
-    fn memory_is_the_limit_and_known_keys_need_none() {
+    fn full_table_accepts_only_existing_keys() {
         let mut table = NewestOffsets::new(u64::MAX, 24 * 100);
-        let taken = (0..1000).take_while(|key| note(&mut table, *key, *key));
-        assert_eq!(taken.count(), 75);
-        assert!(note(&mut table, 5, 100));
+        let inserted = (0..1000).take_while(|key| insert(&mut table, *key, *key));
+        assert_eq!(inserted.count(), 75);
+        assert!(insert(&mut table, 5, 100));
         assert_eq!((newest(&table, 5), newest(&table, 75)), (Some(100), None));
         let keys = [5, 76, 6].map(|key: u64| (table.hash(&key.to_le_bytes()), Offset(200 + key)));
         assert_eq!(table.note(&keys), Some(Offset(276)));
         assert_eq!((newest(&table, 5), newest(&table, 6)), (Some(205), Some(6)));
-        assert!(note(&mut NewestOffsets::new(10, 0), 1, 1));
+        assert!(insert(&mut NewestOffsets::new(10, 0), 1, 1));
     }
 }

@@ -28,7 +28,7 @@ pub(crate) use plan::{Scope, SegmentInfo, next_check, scope};
 pub use ranges::{CleanedRange, RangeCleaner, RangeScan, TombstoneRules};
 pub(crate) use record_filter::RecordFilter;
 pub(crate) use rewriter::{NewestBatches, RewriteContext, Rewriter};
-pub(crate) use transactions::{Aborted, Unfinished};
+pub(crate) use transactions::{Aborted, OpenTransactions};
 
 use std::cmp::Ordering;
 
@@ -47,8 +47,8 @@ impl Ord for Due {
     /// Logs that have reached the maximum lag rank highest, followed by those with the higher dirty
     /// ratio.
     fn cmp(&self, other: &Self) -> Ordering {
-        let all = |due: &Self| u128::from(due.dirty_bytes) + u128::from(due.clean_bytes);
-        let ratio = |due: &Self, other: &Self| u128::from(due.dirty_bytes) * all(other);
+        let total_bytes = |due: &Self| u128::from(due.dirty_bytes) + u128::from(due.clean_bytes);
+        let ratio = |due: &Self, other: &Self| u128::from(due.dirty_bytes) * total_bytes(other);
         let by_ratio = ratio(self, other).cmp(&ratio(other, self));
         let by_bytes = |due: &Self| (due.dirty_bytes, due.clean_bytes);
         self.max_lag
@@ -79,7 +79,7 @@ pub struct Compacted {
     pub records_removed: u64,
     /// Whether the pass found corrupt data, in which case the next pass would stop at the same
     /// place.
-    pub found_damage: bool,
+    pub found_corruption: bool,
 }
 
 #[cfg(test)]
@@ -93,13 +93,13 @@ mod tests {
             clean_bytes,
             max_lag,
         };
-        let rising = [
+        let ascending = [
             due(50, 50, false),
             due(60, 40, false),
             due(600, 400, false),
             due(7, 0, false),
             due(1, 99, true),
         ];
-        assert!(rising.is_sorted_by(|a, b| a < b));
+        assert!(ascending.is_sorted_by(|a, b| a < b));
     }
 }

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn time_alone_can_make_a_log_due() {
+    fn log_becomes_due_without_new_writes() {
         let inspect = |min_compaction_lag_ms, max_compaction_lag_ms| {
             let settings = TopicSettings {
                 min_compaction_lag_ms,

@@ -5,7 +5,7 @@
 //! [`RangeCleaner`]. Each range comes with the aborted transactions that overlap it. No producer
 //! state is rebuilt from such ranges, so empty frames keep no producer.
 
-use super::{Aborted, FilteredFrame, FrameCleaner, KeyMapBuilder, RecordFilter, Unfinished};
+use super::{Aborted, FilteredFrame, FrameCleaner, KeyMapBuilder, OpenTransactions, RecordFilter};
 use crate::{AbortedTransaction, frames};
 use millrace_model::{
     EmptyFrame, FRAME_HEADER_LEN, Frame, FrameFilter, FrameHeader, LogId, Offset, Timestamp,
@@ -29,7 +29,7 @@ pub struct TombstoneRules {
     /// `delete.retention.ms`.
     pub delete_retention_ms: u64,
     /// Those from this offset on are retained.
-    pub kept_from: Offset,
+    pub retain_from: Offset,
 }
 
 /// Removes obsolete records.
@@ -81,14 +81,14 @@ impl RangeScan {
             record_filter: RecordFilter {
                 newest: self.keys.newest,
                 covered_to: self.end,
-                tombstones_from: rules.kept_from,
+                tombstones_from: rules.retain_from,
                 now: rules.now,
                 delete_retention_ms: rules.delete_retention_ms,
             },
             filter: FrameFilter::default(),
             seed: self.seed,
             aborted: Arc::default(),
-            unfinished: Unfinished::default(),
+            open_transactions: OpenTransactions::default(),
         })
     }
 }
@@ -111,13 +111,13 @@ impl RangeCleaner {
                     range.push(&frame.bytes()[FRAME_HEADER_LEN..], seed);
                     range
                         .aborted
-                        .extend(cleaner.aborted.ended_at(header.base_offset));
+                        .extend(cleaner.aborted.find_by_marker(header.base_offset));
                 }
-                FilteredFrame::Part { frame, removed } => {
+                FilteredFrame::Partial { frame, removed } => {
                     range.push(&frame, seed);
                     range.removed += u64::from(removed);
                 }
-                FilteredFrame::Nothing { removed } => {
+                FilteredFrame::Empty { removed } => {
                     range.push_empty(
                         EmptyFrame {
                             producer: None,
@@ -157,7 +157,7 @@ impl CleanedRange {
 }
 
 fn parsed(frames: &[u8], seed: u32) -> impl Iterator<Item = Frame<'_>> {
-    frames::each(frames).map(move |frame| {
+    frames::iter_frames(frames).map(move |frame| {
         Frame::check_stored(frame, seed).expect("the caller has validated the frames")
     })
 }

@@ -24,15 +24,15 @@ impl RecordFilter {
     /// Whether to retain a record in a frame with this delete horizon. A record is removed if its
     /// key has a newer record, or if it is a tombstone past its delete horizon with nothing left to
     /// delete. Records without a key are always retained.
-    fn stays(&self, record: &RecordKeyInfo, delete_horizon: Timestamp) -> bool {
+    fn should_retain(&self, record: &RecordKeyInfo, delete_horizon: Timestamp) -> bool {
         let Some(key) = record.key else {
             return true;
         };
         let newest = self.newest.newest(key);
         let is_newest = newest.is_none_or(|newest| newest <= record.offset);
-        let is_over = self.is_over(delete_horizon) || is_planted(Planted::HastyDeletion);
+        let is_over = self.is_expired(delete_horizon) || is_planted(Planted::HastyDeletion);
         let may_go =
-            record.is_deletion && record.offset < self.covered_to.min(self.tombstones_from);
+            record.is_tombstone && record.offset < self.covered_to.min(self.tombstones_from);
         is_newest && !(may_go && is_over)
     }
 
@@ -44,41 +44,41 @@ impl RecordFilter {
         &self,
         records: Records<'_>,
         delete_horizon: Timestamp,
-        stays: &mut Vec<bool>,
+        retain_flags: &mut Vec<bool>,
     ) -> Result<bool, BatchError> {
         let (mut records, mut has_deletion) = (records.peekable(), false);
-        let mut few = Vec::with_capacity(LOOKUP_BATCH);
+        let mut lookup_batch = Vec::with_capacity(LOOKUP_BATCH);
         while records.peek().is_some() {
-            few.clear();
+            lookup_batch.clear();
             for record in records.by_ref().take(LOOKUP_BATCH) {
                 let record = record?;
-                few.push(RecordKeyInfo {
+                lookup_batch.push(RecordKeyInfo {
                     key: record.key.map(|key| self.newest.hash(key)),
                     offset: record.offset,
-                    is_deletion: record.key.is_some() && record.value.is_none(),
+                    is_tombstone: record.key.is_some() && record.value.is_none(),
                 });
             }
             self.newest
-                .fetch(few.iter().filter_map(|record| record.key));
-            for record in &few {
-                let record_stays = self.stays(record, delete_horizon);
-                has_deletion |= record_stays && record.is_deletion;
-                stays.push(record_stays);
+                .fetch(lookup_batch.iter().filter_map(|record| record.key));
+            for record in &lookup_batch {
+                let is_retained = self.should_retain(record, delete_horizon);
+                has_deletion |= is_retained && record.is_tombstone;
+                retain_flags.push(is_retained);
             }
         }
         Ok(has_deletion)
     }
 
     /// Whether the delete horizon is set and has passed.
-    pub(crate) fn is_over(&self, delete_horizon: Timestamp) -> bool {
+    pub(crate) fn is_expired(&self, delete_horizon: Timestamp) -> bool {
         delete_horizon != Timestamp::default() && delete_horizon <= self.now
     }
 
     /// Returns the delete horizon for a frame that ends at `next` and holds retained tombstones or
     /// a marker. The retention period starts with the first pass whose key map covers the frame.
-    pub(crate) fn delete_horizon(&self, known: Timestamp, next: Offset) -> Timestamp {
-        if known != Timestamp::default() || next > self.covered_to {
-            return known;
+    pub(crate) fn delete_horizon(&self, current_horizon: Timestamp, next: Offset) -> Timestamp {
+        if current_horizon != Timestamp::default() || next > self.covered_to {
+            return current_horizon;
         }
         let retention = i64::try_from(self.delete_retention_ms).unwrap_or(i64::MAX);
         Timestamp(self.now.0.saturating_add(retention).max(1))
@@ -89,5 +89,5 @@ impl RecordFilter {
 struct RecordKeyInfo {
     key: Option<KeyHash>,
     offset: Offset,
-    is_deletion: bool,
+    is_tombstone: bool,
 }

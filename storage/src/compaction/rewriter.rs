@@ -42,9 +42,9 @@ pub(crate) struct Rewriter {
     segment: Segment,
     /// A pending empty frame, into which following empty frames may be merged.
     empty: Option<EmptyFrame>,
-    /// Output that the caller has not taken yet, starting at the block `out_at`.
+    /// Output that the caller has not taken yet, starting at the block `out_position`.
     out: Vec<u8>,
-    out_at: Position,
+    out_position: Position,
     /// The write that is being filled.
     write: Option<OpenWrite>,
     removed: u64,
@@ -59,7 +59,7 @@ impl Rewriter {
             segment: Segment::new(first.base, first.created),
             empty: None,
             out: Vec::new(),
-            out_at: Position::ZERO,
+            out_position: Position::ZERO,
             write: None,
             removed: 0,
             aborted,
@@ -67,19 +67,24 @@ impl Rewriter {
     }
 
     /// Adds the retained part of the next frame.
-    pub(crate) fn add(&mut self, frame: &Frame<'_>, left: &FilteredFrame, batches: &NewestBatches) {
-        match left {
+    pub(crate) fn add(
+        &mut self,
+        frame: &Frame<'_>,
+        filtered: &FilteredFrame,
+        batches: &NewestBatches,
+    ) {
+        match filtered {
             FilteredFrame::Whole { delete_horizon } => self.copy(frame, *delete_horizon),
-            FilteredFrame::Part {
-                frame: left,
+            FilteredFrame::Partial {
+                frame: filtered,
                 removed,
             } => {
                 let start = self.begin_frame(frame.header());
-                self.out.extend_from_slice(left);
+                self.out.extend_from_slice(filtered);
                 self.end_frame(start);
                 self.removed += u64::from(*removed);
             }
-            FilteredFrame::Nothing { removed } => {
+            FilteredFrame::Empty { removed } => {
                 self.add_empty(EmptyFrame::of(frame), batches);
                 self.removed += u64::from(*removed);
             }
@@ -100,7 +105,7 @@ impl Rewriter {
         }
         self.end_frame(start);
         if frame.batch().header().attributes.is_control()
-            && let Some(aborted) = self.aborted.ended_at(frame.header().base_offset)
+            && let Some(aborted) = self.aborted.find_by_marker(frame.header().base_offset)
         {
             // Keep the entry as long as the marker exists, because a reader of the old segment may
             // still query the new one.
@@ -151,7 +156,7 @@ impl Rewriter {
     fn open_write(&mut self, epoch: LeaderEpoch, base: Offset) -> usize {
         if self.write.is_none() {
             let at = self.out.len();
-            self.segment.add_write(self.out_at.plus(at));
+            self.segment.add_write(self.out_position.plus(at));
             self.out.resize(at + FRAME_HEADER_LEN, 0);
             self.write = Some(OpenWrite { at, epoch, base });
         }
@@ -161,8 +166,10 @@ impl Rewriter {
     fn end_frame(&mut self, start: usize) {
         let header = FrameHeader::parse(&self.out[start..], self.context.seed);
         let header = header.expect("the frame was just written");
-        self.segment
-            .add_frame(self.out_at.plus(start), &FrameSummary::of_header(&header));
+        self.segment.add_frame(
+            self.out_position.plus(start),
+            &FrameSummary::of_header(&header),
+        );
     }
 
     fn close_write(&mut self) {
@@ -186,7 +193,7 @@ impl Rewriter {
 
     /// Returns the current size of the segment in bytes.
     pub(crate) fn len(&self) -> u64 {
-        self.out_at.plus(self.out.len()).0
+        self.out_position.plus(self.out.len()).0
     }
 
     /// Takes the complete blocks and their position, once at least `min` bytes are buffered.
@@ -198,8 +205,8 @@ impl Rewriter {
         let rest = self
             .out
             .split_off(self.out.len() - self.out.len() % BLOCK_LEN);
-        let (at, blocks) = (self.out_at, std::mem::replace(&mut self.out, rest));
-        self.out_at = at.plus(blocks.len());
+        let (at, blocks) = (self.out_position, std::mem::replace(&mut self.out, rest));
+        self.out_position = at.plus(blocks.len());
         Some((at, blocks))
     }
 
@@ -208,6 +215,6 @@ impl Rewriter {
     pub(crate) fn finish(mut self) -> (Segment, (Position, Vec<u8>), u64) {
         self.put_empty();
         self.close_write();
-        (self.segment, (self.out_at, self.out), self.removed)
+        (self.segment, (self.out_position, self.out), self.removed)
     }
 }

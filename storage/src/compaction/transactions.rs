@@ -44,13 +44,15 @@ impl Aborted {
         let key = |aborted: &AbortedTransaction| {
             (aborted.producer, aborted.first) <= (header.producer_id, base)
         };
-        let behind = self.by_producer.partition_point(key);
-        let last = behind.checked_sub(1).map(|last| self.by_producer[last]);
+        let upper_bound = self.by_producer.partition_point(key);
+        let last = upper_bound
+            .checked_sub(1)
+            .map(|last| self.by_producer[last]);
         last.filter(|last| last.producer == header.producer_id && base < last.marker)
     }
 
     /// Returns the aborted transaction whose marker is at this offset.
-    pub(crate) fn ended_at(&self, marker: Offset) -> Option<AbortedTransaction> {
+    pub(crate) fn find_by_marker(&self, marker: Offset) -> Option<AbortedTransaction> {
         let found = self
             .by_marker
             .binary_search_by_key(&marker, |aborted| aborted.marker);
@@ -61,13 +63,13 @@ impl Aborted {
 /// The producers whose current transaction has retained records and whose marker has not been
 /// reached yet.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Unfinished {
+pub(crate) struct OpenTransactions {
     producers: BTreeSet<ProducerId>,
 }
 
-impl Unfinished {
+impl OpenTransactions {
     /// Notes that records of the producer's transaction are retained.
-    pub(crate) fn stays(&mut self, producer: ProducerId) {
+    pub(crate) fn mark_retained(&mut self, producer: ProducerId) {
         self.producers.insert(producer);
     }
 

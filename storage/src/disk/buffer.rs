@@ -18,7 +18,7 @@ pub struct Buffer {
     /// Bytes in use. This is the whole allocation until the buffer is frozen.
     len: usize,
     /// Bytes allocated.
-    taken: usize,
+    allocated: usize,
 }
 
 impl Buffer {
@@ -49,7 +49,7 @@ impl Buffer {
         Self {
             memory,
             len,
-            taken: len,
+            allocated: len,
         }
     }
 
@@ -73,7 +73,7 @@ fn layout(len: usize) -> Layout {
 impl Drop for Buffer {
     fn drop(&mut self) {
         // SAFETY: the memory was allocated with this layout and is owned exclusively.
-        unsafe { dealloc(self.memory.as_ptr(), layout(self.taken)) };
+        unsafe { dealloc(self.memory.as_ptr(), layout(self.allocated)) };
     }
 }
 
@@ -113,7 +113,7 @@ impl Page {
     /// Returns the allocated size of the underlying buffer.
     #[cfg(feature = "files")]
     pub(super) fn memory(&self) -> usize {
-        self.0.taken
+        self.0.allocated
     }
 }
 

@@ -115,8 +115,8 @@ impl IoQueue {
 impl Ticket<'_> {
     fn has_turn(&self, waker: &Waker) -> bool {
         let mut operations = self.state.operations[self.kind as usize].borrow_mut();
-        if let Some((_, known)) = operations.running.get_mut(&self.number) {
-            known.clone_from(waker);
+        if let Some((_, stored_waker)) = operations.running.get_mut(&self.number) {
+            stored_waker.clone_from(waker);
             return true;
         }
         let limit = match self.kind {
@@ -171,23 +171,32 @@ mod tests {
             });
             IoQueue::run(Some(&queue), IoKind::Transfer, operation).await
         };
-        let mut all: Vec<_> = (0..2 * FILE_THREADS).map(|_| Box::pin(hang())).collect();
+        let mut operations: Vec<_> = (0..2 * FILE_THREADS).map(|_| Box::pin(hang())).collect();
         let cx = &mut Context::from_waker(Waker::noop());
-        assert!(all.iter_mut().all(|it| it.as_mut().poll(cx).is_pending()));
+        assert!(
+            operations
+                .iter_mut()
+                .all(|it| it.as_mut().poll(cx).is_pending())
+        );
         assert_eq!(started.get(), FILE_THREADS);
 
         let step = Duration::from_secs(1);
         assert_eq!(queue.tick(step), IoDelay::default());
         assert_eq!(queue.tick(step).stalled, step);
-        drop(all.remove(0));
-        assert!(all.iter_mut().all(|it| it.as_mut().poll(cx).is_pending()));
+        drop(operations.remove(0));
+        assert!(
+            operations
+                .iter_mut()
+                .all(|it| it.as_mut().poll(cx).is_pending())
+        );
         assert_eq!(started.get(), FILE_THREADS + 1);
         let delay = queue.tick(step);
         assert_eq!((delay.oldest, delay.stalled), (2 * step, Duration::ZERO));
 
         queue.fail();
         assert!(
-            all.iter_mut()
+            operations
+                .iter_mut()
                 .all(|it| matches!(it.as_mut().poll(cx), Poll::Ready(Err(_))))
         );
         assert_eq!(started.get(), FILE_THREADS + 1);

@@ -30,8 +30,8 @@ mod either {
     /// Controls simulated write latency. Clones control the same disk.
     #[derive(Clone, Debug, Default)]
     pub struct Pace {
-        slower_by: Rc<Cell<Duration>>,
-        hangs: Rc<Cell<bool>>,
+        extra_latency: Rc<Cell<Duration>>,
+        is_hung: Rc<Cell<bool>>,
         delays_reads: Rc<Cell<bool>>,
         totals: Rc<Cell<WriteTotals>>,
         read_bytes: Rc<Cell<u64>>,
@@ -68,14 +68,14 @@ mod either {
             self.read_bytes.take()
         }
 
-        /// Increases the maximum write latency by `by`.
-        pub fn slow_down(&self, by: Duration) {
-            self.slower_by.set(by);
+        /// Increases the maximum write latency by `extra_latency`.
+        pub fn slow_down(&self, extra_latency: Duration) {
+            self.extra_latency.set(extra_latency);
         }
 
         /// Sets whether the disk hangs. Writes block while it does.
-        pub fn hang(&self, hangs: bool) {
-            self.hangs.set(hangs);
+        pub fn hang(&self, is_hung: bool) {
+            self.is_hung.set(is_hung);
         }
 
         /// Makes reads, listings and removals of directories take as long as writes, and hang with them.
@@ -104,8 +104,8 @@ mod either {
                 self.delay(len).await;
                 Ok(())
             });
-            let passed = IoQueue::run(self.queue.as_ref(), IoKind::Transfer, delay).await;
-            passed.map_err(|source| DiskError {
+            let result = IoQueue::run(self.queue.as_ref(), IoKind::Transfer, delay).await;
+            result.map_err(|source| DiskError {
                 operation: "write",
                 path: "a simulated disk".into(),
                 source,
@@ -120,10 +120,10 @@ mod either {
                 self.idle_at.set(Some(end));
                 sleep(end - now).await;
             }
-            let longest = WRITE + self.slower_by.get();
+            let max_latency = WRITE + self.extra_latency.get();
             let part = f64::from(random() as u32) / f64::from(u32::MAX);
-            sleep(longest.mul_f64(part)).await;
-            while self.hangs.get() {
+            sleep(max_latency.mul_f64(part)).await;
+            while self.is_hung.get() {
                 sleep(10 * WRITE).await;
             }
         }

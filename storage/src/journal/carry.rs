@@ -5,8 +5,8 @@ use super::codec::{HEADER_LEN, JournalWrite};
 use super::commit::Turn;
 use super::file::position;
 use super::handle::Journal;
-use super::held::HeldRun;
-use super::reader::FoundRun;
+use super::held::PendingRun;
+use super::reader::LocatedRun;
 use super::ring::Next;
 use crate::disk::{BLOCK_LEN, Disk, DiskError};
 use crate::planted::{Planted, is_planted};
@@ -15,12 +15,12 @@ use millrace_model::Timestamp;
 
 /// The next write's position, the tail that it records, the serial of the source write, and the
 /// runs to copy.
-type RunsToMove = (Next, (u64, u32), u64, Vec<HeldRun>);
+type RunsToMove = (Next, (u64, u32), u64, Vec<PendingRun>);
 
 impl<D: Disk> Journal<D> {
     /// Moves stuck runs from the oldest chunk to the head if that chunk blocks a write of `min`
     /// blocks. Returns whether another attempt at that write is worthwhile.
-    pub(super) async fn carry(
+    pub(super) async fn relocate(
         &self,
         turn: &Turn<'_>,
         min: u32,
@@ -36,9 +36,9 @@ impl<D: Disk> Journal<D> {
             queue.ring.serial()
         };
         let mut serial = begin;
-        while let Some(next) = self.next_to_carry(min, begin) {
-            self.carry_write(storage, now, serial, next).await?;
-            turn.completed(serial);
+        while let Some(next) = self.next_to_relocate(min, begin) {
+            self.write_relocated(storage, now, serial, next).await?;
+            turn.mark_durable(serial);
             serial += 1;
         }
         self.core.queue().is_suspended = false;
@@ -47,16 +47,16 @@ impl<D: Disk> Journal<D> {
 
     /// Returns the next runs to move and their destination. Writes from serial `begin` on are
     /// excluded because they have just been moved.
-    fn next_to_carry(&self, min: u32, begin: u64) -> Option<RunsToMove> {
+    fn next_to_relocate(&self, min: u32, begin: u64) -> Option<RunsToMove> {
         let (queue, shape) = (&mut *self.core.queue(), self.core.label.shape);
-        let (held, ring) = (&mut queue.held, &queue.ring);
+        let (pending, ring) = (&mut queue.pending, &queue.ring);
         // Clear the flag before the search, because another thread can set it at any time.
-        if !held.set_due(false) || is_planted(Planted::JournalKeepsStuck) {
+        if !pending.set_due(false) || is_planted(Planted::JournalKeepsStuck) {
             return None;
         }
-        let tail = held.oldest()?;
-        let is_much = held.stuck_blocks() > shape.blocks() / 4;
-        let stuck = held.stuck(shape);
+        let tail = pending.oldest()?;
+        let is_much = pending.stuck_blocks() > shape.blocks() / 4;
+        let stuck = pending.stuck(shape);
         let stuck = stuck.filter(|(serial, _)| !is_much && *serial < begin);
         let next = stuck.and_then(|(serial, runs)| {
             let len = runs.iter().map(|(run, _)| HEADER_LEN + run.len());
@@ -67,15 +67,15 @@ impl<D: Disk> Journal<D> {
             };
             let target = match next {
                 Next::Runs { block, .. } => shape.chunk_of(block),
-                Next::Statement { block } => shape.after(shape.chunk_of(block)),
+                Next::TailUpdate { block } => shape.after(shape.chunk_of(block)),
                 Next::Full => return None,
             };
             // Move only when necessary, or the runs would circle the journal forever.
-            let is_in_the_way = shape.after(target) == shape.chunk_of(tail.1);
-            is_in_the_way.then_some((next, tail, serial, runs))
+            let is_blocking = shape.after(target) == shape.chunk_of(tail.1);
+            is_blocking.then_some((next, tail, serial, runs))
         });
         if let Some((.., runs)) = &next {
-            held.set_due(true);
+            pending.set_due(true);
             // A task that opens one of these logs waits for this write.
             queue.carried = runs.iter().map(|(run, _)| run.run.log).collect();
         }
@@ -83,7 +83,7 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Executes one write that moves runs.
-    async fn carry_write(
+    async fn write_relocated(
         &self,
         storage: &Shared<D>,
         now: Timestamp,
@@ -92,25 +92,25 @@ impl<D: Disk> Journal<D> {
     ) -> Result<(), DiskError> {
         let (block, runs) = match next {
             Next::Runs { block, .. } => (block, runs),
-            Next::Statement { block } => (block, Vec::new()),
+            Next::TailUpdate { block } => (block, Vec::new()),
             Next::Full => unreachable!("the write was placed"),
         };
         let (mut bytes, mut run_at, mut moved) = (vec![0; HEADER_LEN], Vec::new(), Vec::new());
         let (mut start, mut old) = (0, Vec::new());
         if let Some(((first, _), (last, _))) = runs.first().zip(runs.last()) {
             start = first.frames.start;
-            let (page, all) = self.read(&(start..last.frames.end)).await?;
-            old = page.as_ref()[all].to_vec();
+            let (page, source_range) = self.read(&(start..last.frames.end)).await?;
+            old = page.as_ref()[source_range].to_vec();
         }
-        for (found, mark) in runs {
+        for (located_run, mark) in runs {
             run_at.push(bytes.len());
-            bytes.extend(found.run.encode(found.len()));
-            let at = (found.frames.start - start) as usize;
+            bytes.extend(located_run.run.encode(located_run.len()));
+            let at = (located_run.frames.start - start) as usize;
             let from = position(block) + bytes.len() as u64;
-            bytes.extend_from_slice(&old[at..at + found.len()]);
-            let frames = from..from + found.len() as u64;
-            let run = found.run;
-            moved.push((FoundRun { run, frames }, mark));
+            bytes.extend_from_slice(&old[at..at + located_run.len()]);
+            let frames = from..from + located_run.len() as u64;
+            let run = located_run.run;
+            moved.push((LocatedRun { run, frames }, mark));
         }
         let header = JournalWrite::new(serial, tail, self.core.epoch, now);
         header.seal(&mut bytes, run_at.iter().copied(), self.core.label.seed());
@@ -118,11 +118,11 @@ impl<D: Disk> Journal<D> {
         self.write_page(&page, block).await?;
         let (mut queue, len) = (self.core.queue(), page.as_ref().len());
         if !moved.is_empty() {
-            queue.held.moved(from);
-            self.done.borrow_mut().carried_bytes += len as u64;
+            queue.pending.moved(from);
+            self.done.borrow_mut().relocated_bytes += len as u64;
         }
         queue.advance(block, (len / BLOCK_LEN) as u32, tail.0);
-        queue.held.add(serial, block, moved);
+        queue.pending.add(serial, block, moved);
         queue.carried.clear();
         Ok(())
     }

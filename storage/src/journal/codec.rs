@@ -47,8 +47,8 @@ impl Shape {
     /// Returns `None` if the dimensions are invalid.
     pub(crate) fn new(chunk_blocks: u32, chunks: u32) -> Option<Self> {
         let blocks = chunk_blocks.checked_mul(chunks)?;
-        let is_sound = chunk_blocks >= MIN_CHUNK_BLOCKS && chunks >= 2 && blocks <= MAX_BLOCKS;
-        is_sound.then_some(Self {
+        let is_valid = chunk_blocks >= MIN_CHUNK_BLOCKS && chunks >= 2 && blocks <= MAX_BLOCKS;
+        is_valid.then_some(Self {
             chunk_blocks,
             chunks,
         })
@@ -166,7 +166,7 @@ pub(crate) struct JournalWrite {
     /// Number of runs.
     pub(crate) runs: u32,
     /// Whether this write marks the journal as empty. The next write overwrites it.
-    pub(crate) closes: bool,
+    pub(crate) is_closing: bool,
     /// Checksum of all runs.
     pub(crate) checksum: u32,
 }
@@ -181,13 +181,13 @@ impl JournalWrite {
             now,
             runs_len: 0,
             runs: 0,
-            closes: false,
+            is_closing: false,
             checksum: 0,
         }
     }
 
     /// Encodes a write without runs.
-    pub(crate) fn alone(self, file_seed: u32) -> Vec<u8> {
+    pub(crate) fn encode_empty(self, file_seed: u32) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_LEN];
         self.seal(&mut bytes, std::iter::empty(), file_seed);
         bytes
@@ -220,7 +220,7 @@ impl JournalWrite {
         out[32..40].copy_from_slice(&self.now.0.to_le_bytes());
         out[40..44].copy_from_slice(&self.runs_len.to_le_bytes());
         out[44..48].copy_from_slice(&self.runs.to_le_bytes());
-        out[48..52].copy_from_slice(&u32::from(self.closes).to_le_bytes());
+        out[48..52].copy_from_slice(&u32::from(self.is_closing).to_le_bytes());
         out[52..56].copy_from_slice(&self.checksum.to_le_bytes());
         seal(&mut out, WRITE_MAGIC, file_seed);
         out
@@ -232,7 +232,7 @@ impl JournalWrite {
         let serial = from.u64()?;
         let tail = (from.u64()?, from.u32()?);
         let (epoch, now) = (from.u32()?, Timestamp(from.i64()?));
-        let (runs_len, runs, closes) = (from.u32()?, from.u32()?, from.u32()? == 1);
+        let (runs_len, runs, is_closing) = (from.u32()?, from.u32()?, from.u32()? == 1);
         let checksum = from.u32()?;
         match serial > 0 && tail.0 <= serial {
             true => Ok(Self {
@@ -242,7 +242,7 @@ impl JournalWrite {
                 now,
                 runs_len,
                 runs,
-                closes,
+                is_closing,
                 checksum,
             }),
             false => Err(DecodeError::Content("invalid serial number")),
@@ -275,16 +275,16 @@ impl JournalWrite {
         file_seed: u32,
     ) -> Result<Vec<(JournalRun, Range<usize>)>, DecodeError> {
         let end = HEADER_LEN + self.runs_len as usize;
-        let body = bytes.get(HEADER_LEN..end).ok_or(DecodeError::Short)?;
+        let body = bytes.get(HEADER_LEN..end).ok_or(DecodeError::Truncated)?;
         let seed = self.seed(file_seed);
-        let takes_torn = is_planted(Planted::JournalTakesTorn);
-        if crc32c::crc32c_append(seed, body) != self.checksum && !takes_torn {
+        let accepts_torn = is_planted(Planted::JournalTakesTorn);
+        if crc32c::crc32c_append(seed, body) != self.checksum && !accepts_torn {
             return Err(DecodeError::Checksum);
         }
         let (mut runs, mut at) = (Vec::new(), HEADER_LEN);
         while at < end {
             let (run, len) = match JournalRun::parse(&bytes[at..end], seed) {
-                Err(_) if takes_torn => return Ok(runs),
+                Err(_) if accepts_torn => return Ok(runs),
                 parsed => parsed?,
             };
             let frames = at + HEADER_LEN..at + HEADER_LEN + len;
@@ -341,12 +341,12 @@ impl JournalRun {
         let (base, next) = (Offset(from.u64()?), Offset(from.u64()?));
         let in_log = Offset(from.u64()?);
         let len = from.u32()? as usize;
-        let is_sound = generation != 0 && in_log <= base && base < next;
-        if !is_sound || len < HEADER_LEN || !len.is_multiple_of(FRAME_ALIGN) {
+        let is_valid = generation != 0 && in_log <= base && base < next;
+        if !is_valid || len < HEADER_LEN || !len.is_multiple_of(FRAME_ALIGN) {
             return Err(DecodeError::Content("invalid run header"));
         }
         if bytes.len() - HEADER_LEN < len {
-            return Err(DecodeError::Short);
+            return Err(DecodeError::Truncated);
         }
         let run = Self {
             log,
@@ -361,7 +361,7 @@ impl JournalRun {
 
 /// Verifies a header's magic and checksum, and returns a decoder for the rest.
 fn checked(bytes: &[u8], magic: u32, seed: u32) -> Result<Decoder<'_>, DecodeError> {
-    let header = bytes.get(..HEADER_LEN).ok_or(DecodeError::Short)?;
+    let header = bytes.get(..HEADER_LEN).ok_or(DecodeError::Truncated)?;
     check_seal(header, magic, seed)?;
     Ok(Decoder::new(&header[8..]))
 }

@@ -72,8 +72,8 @@ impl GroupCommit {
         loop {
             match self.try_turn() {
                 Ok(turn) => return Some(turn),
-                Err(seen) if seen.has_failed => return None,
-                Err(seen) => self.wait(seen, u64::MAX).await,
+                Err(progress) if progress.has_failed => return None,
+                Err(progress) => self.wait(progress, u64::MAX).await,
             }
         }
     }
@@ -82,26 +82,26 @@ impl GroupCommit {
         self.lock().progress
     }
 
-    /// Resolves when the write `serial` is durable, a turn has ended since `seen`, or the journal
+    /// Resolves when the write `serial` is durable, a turn has ended since `last_seen`, or the journal
     /// has failed.
-    pub(crate) async fn wait(&self, seen: Progress, serial: u64) {
-        let mut own = Registration {
+    pub(crate) async fn wait(&self, last_seen: Progress, serial: u64) {
+        let mut registration = Registration {
             commit: self,
             id: None,
         };
         poll_fn(|cx| {
             let mut state = self.lock();
-            if let Some(id) = own.id.take() {
+            if let Some(id) = registration.id.take() {
                 state.waiters.retain(|waiter| waiter.id != id);
             }
             let now = state.progress;
-            if now.durable >= serial || now.ended_turns != seen.ended_turns || now.has_failed {
+            if now.durable >= serial || now.ended_turns != last_seen.ended_turns || now.has_failed {
                 return Poll::Ready(());
             }
             state.next_waiter += 1;
             let (id, waker) = (state.next_waiter, cx.waker().clone());
             state.waiters.push(Waiter { id, serial, waker });
-            own.id = Some(id);
+            registration.id = Some(id);
             Poll::Pending
         })
         .await;
@@ -114,7 +114,7 @@ impl GroupCommit {
 
 impl Turn<'_> {
     /// Records that all writes up to `serial` are durable.
-    pub(crate) fn completed(&self, serial: u64) {
+    pub(crate) fn mark_durable(&self, serial: u64) {
         let mut state = self.commit.lock();
         state.progress.durable = serial;
         wake_up_to(state, serial);

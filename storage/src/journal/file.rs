@@ -16,7 +16,7 @@ use std::time::Duration;
 const JOURNALS_DIR: &str = "journal";
 
 /// The number of blocks per I/O when creating or reading a file.
-const PIECE_BLOCKS: u32 = 256;
+const IO_BLOCKS: u32 = 256;
 
 /// The parameters for creating a journal that does not exist yet.
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +60,8 @@ impl<F: File<Page: AsRef<[u8]>>> Blocks for FileBlocks<'_, F> {
 
     async fn read(&self, blocks: Range<u32>) -> Result<Vec<u8>, DiskError> {
         let mut bytes = Vec::with_capacity(blocks.len() * BLOCK_LEN);
-        for block in blocks.clone().step_by(PIECE_BLOCKS as usize) {
-            let len = (blocks.end - block).min(PIECE_BLOCKS) as usize * BLOCK_LEN;
+        for block in blocks.clone().step_by(IO_BLOCKS as usize) {
+            let len = (blocks.end - block).min(IO_BLOCKS) as usize * BLOCK_LEN;
             let page = self.0.read_at(position(block), len).await?;
             bytes.extend_from_slice(page.as_ref());
         }
@@ -73,7 +73,7 @@ impl<F: File<Page: AsRef<[u8]>>> Blocks for FileBlocks<'_, F> {
 pub(super) struct Opened<D: Disk> {
     pub(super) file: D::File,
     pub(super) label: Label,
-    pub(super) found: RecoveredJournal,
+    pub(super) recovered: RecoveredJournal,
 }
 
 /// Returns the path of the journal `name`.
@@ -109,8 +109,12 @@ pub(super) async fn open<D: Disk>(
         path,
         source: io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
     })?;
-    let found = reader::read(&blocks, label.shape, label.seed()).await?;
-    Ok(Some(Opened { file, label, found }))
+    let recovered = reader::read(&blocks, label.shape, label.seed()).await?;
+    Ok(Some(Opened {
+        file,
+        label,
+        recovered,
+    }))
 }
 
 /// Like [`open`], but creates the journal if necessary.
@@ -142,7 +146,7 @@ pub(super) async fn reopen<D: Disk>(storage: &Shared<D>, name: u32) -> Result<D:
 }
 
 /// Returns the error for a journal that another shard did not finish opening.
-pub(super) fn abandoned<D: Disk>(storage: &Shared<D>, name: u32) -> DiskError {
+pub(super) fn abandoned_error<D: Disk>(storage: &Shared<D>, name: u32) -> DiskError {
     DiskError {
         operation: "open the journal",
         path: path(storage, name),
@@ -177,11 +181,11 @@ async fn create<D: Disk>(
     }
     let label = Label { shape, id: plan.id };
     let empty = JournalWrite {
-        closes: true,
+        is_closing: true,
         ..JournalWrite::new(1, (1, LABEL_BLOCKS), plan.epoch, Timestamp(0))
     };
     let mut bytes = label.encode();
-    bytes.extend(empty.alone(label.seed()));
+    bytes.extend(empty.encode_empty(label.seed()));
     let page = storage.page_of(&bytes);
     file.write_at(&page, 0).await?;
     file.sync().await?;
@@ -196,13 +200,13 @@ async fn write_zeros<D: Disk>(
     file: &D::File,
     blocks: Range<u32>,
 ) -> Result<(), DiskError> {
-    let zeros = storage.page_of(&vec![0; PIECE_BLOCKS as usize * BLOCK_LEN]);
-    let rest = (blocks.end - blocks.start) % PIECE_BLOCKS;
-    let last = blocks.end - rest;
-    let pieces = (blocks.start..last).step_by(PIECE_BLOCKS as usize);
+    let zeros = storage.page_of(&vec![0; IO_BLOCKS as usize * BLOCK_LEN]);
+    let remainder = (blocks.end - blocks.start) % IO_BLOCKS;
+    let last = blocks.end - remainder;
+    let pieces = (blocks.start..last).step_by(IO_BLOCKS as usize);
     try_join_all(pieces.map(|at| file.write_at(&zeros, position(at)))).await?;
-    if rest > 0 {
-        let zeros = storage.page_of(&vec![0; rest as usize * BLOCK_LEN]);
+    if remainder > 0 {
+        let zeros = storage.page_of(&vec![0; remainder as usize * BLOCK_LEN]);
         file.write_at(&zeros, position(last)).await?;
     }
     Ok(())

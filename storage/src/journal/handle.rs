@@ -5,7 +5,7 @@ use super::commit::GroupCommit;
 use super::file::{self, JournalPlan, Opened};
 use super::held::{LogProgress, Reading};
 use super::queue::WriteQueue;
-use super::reader::FoundRun;
+use super::reader::LocatedRun;
 use super::shared::JournalStats;
 use super::submit::{StagedRuns, SubmittedRun};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, File};
@@ -91,16 +91,20 @@ impl Core {
         epoch: u32,
         shards: u32,
     ) -> (D::File, Arc<Self>, JournalReport) {
-        let Opened { file, label, found } = opened;
+        let Opened {
+            file,
+            label,
+            recovered,
+        } = opened;
         let report = JournalReport {
-            runs: found.writes.iter().map(|write| write.runs.len()).sum(),
-            is_damaged: found.is_damaged,
+            runs: recovered.writes.iter().map(|write| write.runs.len()).sum(),
+            is_damaged: recovered.is_damaged,
         };
         let core = Self {
             label,
-            epoch: epoch.max(found.epoch.saturating_add(1)),
+            epoch: epoch.max(recovered.epoch.saturating_add(1)),
             commit: GroupCommit::default(),
-            queue: Mutex::new(WriteQueue::new(label.shape, found, shards)),
+            queue: Mutex::new(WriteQueue::new(label.shape, recovered, shards)),
         };
         (file, Arc::new(core), report)
     }
@@ -122,7 +126,7 @@ impl<D: Disk> Journal<D> {
         owns: impl Fn(LogId) -> bool,
     ) -> Result<(Self, JournalReport), DiskError> {
         let turn = across(shared.opening.turn()).await;
-        let turn = turn.ok_or_else(|| file::abandoned(storage, name))?;
+        let turn = turn.ok_or_else(|| file::abandoned_error(storage, name))?;
         if let Some(core) = shared.core.get() {
             turn.end();
             let file = file::reopen(storage, name).await?;
@@ -153,7 +157,7 @@ impl<D: Disk> Journal<D> {
     }
 
     fn new(file: D::File, core: Arc<Core>, owns: impl Fn(LogId) -> bool) -> Self {
-        let logs = RefCell::new(core.queue().held.marks(owns));
+        let logs = RefCell::new(core.queue().pending.owned_progress(owns));
         Self {
             file,
             core,
@@ -173,7 +177,7 @@ impl<D: Disk> Journal<D> {
     /// Records that the log `id` is open in `generation`, with everything below `in_log` in its
     /// files.
     pub(crate) fn opened(&self, id: LogId, generation: u32, in_log: Offset) -> Arc<LogProgress> {
-        let mark = self.core.queue().held.opened(id, generation, in_log);
+        let mark = self.core.queue().pending.opened(id, generation, in_log);
         self.logs.borrow_mut().insert(id, Arc::clone(&mark));
         mark
     }
@@ -189,57 +193,57 @@ impl<D: Disk> Journal<D> {
 
     /// Waits until no unfinished write contains runs of the log `id`, and prevents its runs from
     /// being moved until the guard is dropped.
-    pub(crate) async fn reading(&self, id: LogId) -> Reading {
-        let reading = self.core.queue().held.reading(id);
+    pub(crate) async fn lock_for_read(&self, id: LogId) -> Reading {
+        let reading = self.core.queue().pending.lock_for_read(id);
         while self.submitted.borrow().iter().any(|it| it.run.log == id) {
             self.settled.changed().await;
         }
         loop {
-            let seen = self.core.commit.progress();
-            if seen.has_failed || !self.core.queue().carried.contains(&id) {
+            let progress = self.core.commit.progress();
+            if progress.has_failed || !self.core.queue().carried.contains(&id) {
                 return reading;
             }
-            across(self.core.commit.wait(seen, seen.durable + 1)).await;
+            across(self.core.commit.wait(progress, progress.durable + 1)).await;
         }
     }
 
     /// Whether the log has needed runs from any generation.
     pub(crate) fn has(&self, id: LogId) -> bool {
-        self.core.queue().held.has(id)
+        self.core.queue().pending.has(id)
     }
 
     /// Returns this shard's logs that have needed runs.
     pub(super) fn logs(&self) -> Vec<LogId> {
         let logs = self.logs.borrow();
-        let held = logs.iter().filter(|(_, mark)| mark.held_bytes() > 0);
-        held.map(|(id, _)| *id).collect()
+        let pending = logs.iter().filter(|(_, mark)| mark.held_bytes() > 0);
+        pending.map(|(id, _)| *id).collect()
     }
 
     /// See [`Storage::journal_oldest`](crate::Storage::journal_oldest).
     pub(super) fn oldest_logs(&self, count: usize) -> Vec<LogId> {
         self.core
             .queue()
-            .held
+            .pending
             .in_oldest_chunk(self.core.label.shape, count)
     }
 
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(crate) fn forget(&self, id: LogId) {
-        self.core.queue().held.forget(id);
+        self.core.queue().pending.forget(id);
         self.logs.borrow_mut().remove(&id);
     }
 
     /// Returns the last generation of a log that has runs and has not been opened yet.
     pub(crate) fn last_generation(&self, id: LogId) -> Option<u32> {
         self.logs.borrow().get(&id).filter(|it| !it.was_opened())?;
-        self.core.queue().held.last_generation(id)
+        self.core.queue().pending.last_generation(id)
     }
 
     /// Returns the runs of a log in `generation`, sorted by offset.
-    pub(crate) fn runs_of(&self, id: LogId, generation: u32) -> Vec<FoundRun> {
+    pub(crate) fn runs_of(&self, id: LogId, generation: u32) -> Vec<LocatedRun> {
         // The search blocks other shards, and a log without an entry has no runs.
         match self.logs.borrow().contains_key(&id) {
-            true => self.core.queue().held.runs_of(id, generation),
+            true => self.core.queue().pending.runs_of(id, generation),
             false => Vec::new(),
         }
     }

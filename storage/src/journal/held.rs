@@ -7,7 +7,7 @@
 //! rewritten at the journal's head when its chunk is due for reuse ([`super::carry`]).
 
 use super::codec::{HEADER_LEN, JournalRun, Shape};
-use super::reader::{FoundRun, FoundWrite};
+use super::reader::{LocatedRun, RecoveredWrite};
 use crate::disk::BLOCK_LEN;
 use crate::planted::{Planted, is_planted};
 use millrace_model::{LogId, Offset};
@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const UNOPENED: u64 = u64::MAX;
 
 /// The capacity that a log's list of runs keeps after a flush.
-const KEPT_RUNS: usize = 16;
+const RETAINED_RUN_CAPACITY: usize = 16;
 
 /// A log's progress, which determines which of its runs are still needed.
 ///
@@ -48,11 +48,11 @@ struct RunSize {
 
 impl LogProgress {
     /// Records that everything below `end` is durable in the log's own files.
-    pub(crate) fn reached(&self, end: Offset) {
+    pub(crate) fn mark_flushed(&self, end: Offset) {
         self.in_log.store(end.0, SeqCst);
         let mut runs = self.runs();
         runs.retain(|run| self.needs(run.generation, run.next));
-        runs.shrink_to(KEPT_RUNS);
+        runs.shrink_to(RETAINED_RUN_CAPACITY);
     }
 
     /// Records that the log is closed or no longer accepts writes.
@@ -62,13 +62,13 @@ impl LogProgress {
     }
 
     /// Counts a new run of the log.
-    pub(super) fn hold(&self, found: &FoundRun) {
+    pub(super) fn add_run(&self, located_run: &LocatedRun) {
         let (
             JournalRun {
                 generation, next, ..
             },
             len,
-        ) = (found.run, found.len() as u32);
+        ) = (located_run.run, located_run.len() as u32);
         self.runs().push(RunSize {
             generation,
             len,
@@ -87,8 +87,9 @@ impl LogProgress {
     }
 
     fn needs(&self, generation: u32, next: Offset) -> bool {
-        let own = self.generation.load(SeqCst);
-        own == UNOPENED || own == u64::from(generation) && self.in_log.load(SeqCst) < next.0
+        let current_generation = self.generation.load(SeqCst);
+        current_generation == UNOPENED
+            || current_generation == u64::from(generation) && self.in_log.load(SeqCst) < next.0
     }
 
     fn runs(&self) -> MutexGuard<'_, Vec<RunSize>> {
@@ -107,17 +108,17 @@ impl Drop for Reading {
 }
 
 /// A run and the progress of its log.
-pub(super) type HeldRun = (FoundRun, Arc<LogProgress>);
+pub(super) type PendingRun = (LocatedRun, Arc<LogProgress>);
 
 /// A write that may contain needed runs.
 struct PendingWrite {
     serial: u64,
     block: u32,
-    runs: Vec<HeldRun>,
+    runs: Vec<PendingRun>,
 }
 
 impl PendingWrite {
-    fn needed(&self) -> impl Iterator<Item = &HeldRun> {
+    fn needed(&self) -> impl Iterator<Item = &PendingRun> {
         let runs = self.runs.iter();
         runs.filter(|(run, mark)| mark.needs(run.run.generation, run.run.next))
     }
@@ -136,7 +137,7 @@ impl PendingWrite {
 #[derive(Default)]
 pub(super) struct PendingRuns {
     writes: VecDeque<PendingWrite>,
-    marks: BTreeMap<LogId, Arc<LogProgress>>,
+    progress_by_log: BTreeMap<LogId, Arc<LogProgress>>,
     /// The serial and the index in that write of each run whose log has not been opened. Without
     /// it, every log would search the whole journal after a crash.
     unopened: BTreeMap<LogId, BTreeSet<(u64, usize)>>,
@@ -147,25 +148,25 @@ pub(super) struct PendingRuns {
 impl PendingRuns {
     /// Builds the state from recovered writes. All runs are needed until their logs report
     /// progress.
-    pub(super) fn new(mut found: Vec<FoundWrite>) -> Self {
-        drop_carried(&mut found);
-        let mut held = Self::default();
-        held.set_due(true);
-        for write in found {
+    pub(super) fn new(mut recovered: Vec<RecoveredWrite>) -> Self {
+        drop_duplicate_runs(&mut recovered);
+        let mut pending = Self::default();
+        pending.set_due(true);
+        for write in recovered {
             let runs = write.runs.into_iter();
             let runs = runs.map(|run| {
-                let mark = held.mark(run.run.log);
-                mark.hold(&run);
+                let mark = pending.log_progress(run.run.log);
+                mark.add_run(&run);
                 (run, mark)
             });
             let runs = runs.collect();
-            held.add(write.serial, write.blocks.start, runs);
+            pending.add(write.serial, write.blocks.start, runs);
         }
-        held
+        pending
     }
 
-    fn mark(&mut self, id: LogId) -> Arc<LogProgress> {
-        let mark = self.marks.entry(id).or_insert_with(|| {
+    fn log_progress(&mut self, id: LogId) -> Arc<LogProgress> {
+        let mark = self.progress_by_log.entry(id).or_insert_with(|| {
             Arc::new(LogProgress {
                 generation: AtomicU64::new(UNOPENED),
                 in_log: AtomicU64::new(0),
@@ -179,8 +180,8 @@ impl PendingRuns {
     }
 
     /// Prevents the runs of the log `id` from being moved until the guard is dropped.
-    pub(super) fn reading(&mut self, id: LogId) -> Reading {
-        let mark = self.mark(id);
+    pub(super) fn lock_for_read(&mut self, id: LogId) -> Reading {
+        let mark = self.log_progress(id);
         mark.readers.fetch_add(1, SeqCst);
         Reading(mark)
     }
@@ -194,32 +195,35 @@ impl PendingRuns {
         in_log: Offset,
     ) -> Arc<LogProgress> {
         self.unopened.remove(&id);
-        let mark = self.mark(id);
+        let mark = self.log_progress(id);
         mark.generation.store(generation.into(), SeqCst);
-        mark.reached(in_log);
+        mark.mark_flushed(in_log);
         mark.is_stuck.store(false, SeqCst);
         mark
     }
 
     /// Returns the progress of the known logs that `owns` selects.
-    pub(super) fn marks(&self, owns: impl Fn(LogId) -> bool) -> BTreeMap<LogId, Arc<LogProgress>> {
-        let own = self.marks.iter().filter(|(id, _)| owns(**id));
-        own.map(|(id, mark)| (*id, Arc::clone(mark))).collect()
+    pub(super) fn owned_progress(
+        &self,
+        owns: impl Fn(LogId) -> bool,
+    ) -> BTreeMap<LogId, Arc<LogProgress>> {
+        let owned = self.progress_by_log.iter().filter(|(id, _)| owns(**id));
+        owned.map(|(id, mark)| (*id, Arc::clone(mark))).collect()
     }
 
     /// Records that the log `id` was deleted. A later log with the same id is treated as new.
     pub(super) fn forget(&mut self, id: LogId) {
         self.unopened.remove(&id);
-        if let Some(mark) = self.marks.remove(&id) {
+        if let Some(mark) = self.progress_by_log.remove(&id) {
             mark.generation.store(0, SeqCst);
         }
     }
 
     /// Records a durable write.
-    pub(super) fn add(&mut self, serial: u64, block: u32, runs: Vec<HeldRun>) {
-        for (index, (found, mark)) in runs.iter().enumerate() {
+    pub(super) fn add(&mut self, serial: u64, block: u32, runs: Vec<PendingRun>) {
+        for (index, (located_run, mark)) in runs.iter().enumerate() {
             if !mark.was_opened() {
-                let positions = self.unopened.entry(found.run.log).or_default();
+                let positions = self.unopened.entry(located_run.run.log).or_default();
                 positions.insert((serial, index));
             }
         }
@@ -242,7 +246,7 @@ impl PendingRuns {
     }
 
     /// Iterates over the needed runs, oldest first, each with the first block of its write.
-    fn needed(&self) -> impl Iterator<Item = (u32, &FoundRun)> {
+    fn needed(&self) -> impl Iterator<Item = (u32, &LocatedRun)> {
         let writes = self.writes.iter();
         writes.flat_map(|write| write.needed().map(|(run, _)| (write.block, run)))
     }
@@ -274,7 +278,7 @@ impl PendingRuns {
 
     /// Returns the serial and needed runs of the first write in the oldest chunk that has a stuck
     /// run. Writes that are being read are skipped.
-    pub(super) fn stuck(&self, shape: Shape) -> Option<(u64, Vec<HeldRun>)> {
+    pub(super) fn stuck(&self, shape: Shape) -> Option<(u64, Vec<PendingRun>)> {
         let chunk = shape.chunk_of(self.writes.front()?.block);
         let is_stuck = |write: &&PendingWrite| {
             let is_read = write
@@ -302,8 +306,8 @@ impl PendingRuns {
         let Some(at) = self.index_of(serial) else {
             return;
         };
-        for (index, (found, _)) in self.writes[at].runs.drain(..).enumerate() {
-            if let Some(positions) = self.unopened.get_mut(&found.run.log) {
+        for (index, (located_run, _)) in self.writes[at].runs.drain(..).enumerate() {
+            if let Some(positions) = self.unopened.get_mut(&located_run.run.log) {
                 positions.remove(&(serial, index));
             }
         }
@@ -316,7 +320,7 @@ impl PendingRuns {
     }
 
     /// Iterates over the runs that may belong to a log, oldest first.
-    fn candidates(&self, id: LogId) -> Box<dyn Iterator<Item = &HeldRun> + '_> {
+    fn candidates(&self, id: LogId) -> Box<dyn Iterator<Item = &PendingRun> + '_> {
         let run_at = |(serial, index): &(u64, usize)| {
             Some(&self.writes[self.index_of(*serial)?].runs[*index])
         };
@@ -350,10 +354,10 @@ impl PendingRuns {
     }
 
     /// Returns the runs of a log in `generation`, sorted by offset.
-    pub(super) fn runs_of(&self, id: LogId, generation: u32) -> Vec<FoundRun> {
+    pub(super) fn runs_of(&self, id: LogId, generation: u32) -> Vec<LocatedRun> {
         let runs = self.candidates(id).map(|(run, _)| run);
         let of_it = runs.filter(|run| run.run.log == id && run.run.generation == generation);
-        let mut runs: Vec<FoundRun> = of_it.cloned().collect();
+        let mut runs: Vec<LocatedRun> = of_it.cloned().collect();
         runs.sort_by_key(|run| run.run.base);
         runs
     }
@@ -361,11 +365,11 @@ impl PendingRuns {
 
 /// Keeps only the last copy of each run. A carried run exists twice until a later write advances
 /// the tail, and the space reserved for carrying it is already used.
-fn drop_carried(found: &mut [FoundWrite]) {
-    let mut later = BTreeSet::new();
-    for write in found.iter_mut().rev() {
-        let is_last = |FoundRun { run, .. }: &FoundRun| {
-            later.insert((run.log, run.generation, run.base, run.next))
+fn drop_duplicate_runs(writes: &mut [RecoveredWrite]) {
+    let mut later_runs = BTreeSet::new();
+    for write in writes.iter_mut().rev() {
+        let is_last = |LocatedRun { run, .. }: &LocatedRun| {
+            later_runs.insert((run.log, run.generation, run.base, run.next))
         };
         write.runs.retain(is_last);
     }
@@ -395,7 +399,7 @@ mod tests {
     /// Returns a journal in which every write has one run of every log.
     fn recovered() -> PendingRuns {
         let write = |serial| {
-            let run = |partition| FoundRun {
+            let run = |partition| LocatedRun {
                 run: JournalRun {
                     log: log(partition),
                     generation: 1,
@@ -405,7 +409,7 @@ mod tests {
                 },
                 frames: 0..100,
             };
-            FoundWrite {
+            RecoveredWrite {
                 serial,
                 blocks: 2..3,
                 runs: (0..LOGS).map(run).collect(),
@@ -417,10 +421,10 @@ mod tests {
     #[test]
     fn a_recovering_log_visits_only_its_own_runs() {
         let mut pending = recovered();
-        let mut carried = pending.writes[0].runs.clone();
-        carried.reverse();
+        let mut relocated = pending.writes[0].runs.clone();
+        relocated.reverse();
         pending.moved(1);
-        pending.add(WRITES + 1, 3, carried);
+        pending.add(WRITES + 1, 3, relocated);
         for id in (0..LOGS).map(log) {
             assert_eq!(pending.candidates(id).count() as u64, WRITES);
             assert_eq!(pending.last_generation(id), Some(1));

@@ -69,7 +69,7 @@ impl Blocks for Image<'_> {
 
 /// Reads an in-memory journal. Returns `None` if its label is invalid.
 fn read_image(file: &[u8]) -> Option<(Label, RecoveredJournal)> {
-    read_counting(file).map(|(label, found, _)| (label, found))
+    read_counting(file).map(|(label, recovered, _)| (label, recovered))
 }
 
 /// Like `read_image`, but also returns the number of blocks read.
@@ -81,7 +81,7 @@ fn read_counting(file: &[u8]) -> Option<(Label, RecoveredJournal, usize)> {
     };
     let reading = pin!(reader::read(&image, label.shape, label.seed()));
     match reading.poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(found)) => Some((label, found, image.read.get())),
+        Poll::Ready(Ok(recovered)) => Some((label, recovered, image.read.get())),
         Poll::Pending => unreachable!("in-memory reads never wait"),
     }
 }
@@ -104,7 +104,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         let tail = (u64::from(field(2) % 16), u32::from(field(3) % 16));
         let now = millrace_model::Timestamp(0);
         let header = JournalWrite {
-            closes: field(8) % 8 == 1,
+            is_closing: field(8) % 8 == 1,
             ..JournalWrite::new(serial, tail, u32::from(field(4) % 4), now)
         };
         let len = usize::from(field(5) % 3) * BLOCK_LEN + HEADER_LEN + usize::from(field(6));
@@ -115,12 +115,12 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         };
         header.seal(&mut file[at..end], runs.iter().copied(), label.seed());
     }
-    let (_, found) = read_image(&file).expect("the label was just created");
-    for write in &found.writes {
+    let (_, recovered) = read_image(&file).expect("the label was just created");
+    for write in &recovered.writes {
         let blocks = &write.blocks;
         assert!(blocks.start < blocks.end && blocks.end <= shape.blocks());
         assert!(
-            write.serial < found.serial,
+            write.serial < recovered.serial,
             "the next write has the next serial"
         );
     }

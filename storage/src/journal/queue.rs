@@ -5,7 +5,7 @@
 //! as if they already were.
 
 use super::codec::{HEADER_LEN, Shape};
-use super::held::{HeldRun, PendingRuns};
+use super::held::{PendingRun, PendingRuns};
 use super::reader::RecoveredJournal;
 use super::ring::{Next, Ring};
 use crate::disk::BLOCK_LEN;
@@ -35,7 +35,7 @@ pub(super) struct WriteQueue {
     /// Accounts for all writes except `open`.
     pub(super) ring: Ring,
     /// The runs of durable writes.
-    pub(super) held: PendingRuns,
+    pub(super) pending: PendingRuns,
     /// Whether the writer is carrying runs or closing the journal, so that nothing can be queued.
     pub(super) is_suspended: bool,
     /// The logs whose runs are being carried.
@@ -61,12 +61,12 @@ pub(super) struct QueuedWrite {
     pub(super) len: usize,
     /// The bytes of the runs, as the shards have submitted them.
     pub(super) pieces: Vec<Vec<u8>>,
-    pub(super) runs: Vec<HeldRun>,
+    pub(super) runs: Vec<PendingRun>,
 }
 
 /// The reason why a run cannot be queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoRoom {
+pub(super) enum NoSpace {
     /// The writer may be able to make room.
     NotYet,
     /// The log must write directly.
@@ -74,12 +74,12 @@ pub(super) enum NoRoom {
 }
 
 impl WriteQueue {
-    pub(super) fn new(shape: Shape, found: RecoveredJournal, shards: u32) -> Self {
+    pub(super) fn new(shape: Shape, recovered: RecoveredJournal, shards: u32) -> Self {
         Self {
             shape,
             max_write_blocks: SHARD_WRITE_BLOCKS * shards.clamp(1, MAX_SHARES),
-            ring: Ring::new(shape, &found),
-            held: PendingRuns::new(found.writes),
+            ring: Ring::new(shape, &recovered),
+            pending: PendingRuns::new(recovered.writes),
             is_suspended: false,
             carried: Vec::new(),
             closed: VecDeque::new(),
@@ -91,10 +91,12 @@ impl WriteQueue {
 
     /// Returns the bytes available for runs, of which the first would need `blocks` blocks on its
     /// own. Reserves nothing.
-    pub(super) fn room(&mut self, blocks: u32) -> Result<usize, NoRoom> {
+    pub(super) fn available_bytes(&mut self, blocks: u32) -> Result<usize, NoSpace> {
         let capacity = |blocks: u32| blocks as usize * BLOCK_LEN - HEADER_LEN;
         match &self.open {
-            Some(write) if write.room() >= capacity(blocks) => Ok(write.room()),
+            Some(write) if write.available_bytes() >= capacity(blocks) => {
+                Ok(write.available_bytes())
+            }
             _ => self.place_next(blocks).map(|(_, blocks)| capacity(blocks)),
         }
     }
@@ -102,7 +104,11 @@ impl WriteQueue {
     /// Returns the write that accepts runs if it has room for `len` more bytes, or else a new one.
     /// The caller must add its runs before it releases the lock.
     pub(super) fn open_with(&mut self, len: usize) -> Option<&mut QueuedWrite> {
-        if self.open.as_ref().is_none_or(|write| write.room() < len) {
+        if self
+            .open
+            .as_ref()
+            .is_none_or(|write| write.available_bytes() < len)
+        {
             let min = (HEADER_LEN + len).div_ceil(BLOCK_LEN) as u32;
             let (block, blocks) = self.place_next(min).ok()?;
             self.open_at(block, blocks);
@@ -112,7 +118,11 @@ impl WriteQueue {
 
     /// Whether a queued write would precede the one that takes `len` more bytes.
     pub(super) fn has_write_before(&self, len: usize) -> bool {
-        !self.closed.is_empty() || self.open.as_ref().is_some_and(|write| write.room() < len)
+        !self.closed.is_empty()
+            || self
+                .open
+                .as_ref()
+                .is_some_and(|write| write.available_bytes() < len)
     }
 
     /// Adds `piece` to the write that accepts runs, and leaves another buffer in its place.
@@ -122,9 +132,9 @@ impl WriteQueue {
         write.pieces.push(std::mem::replace(piece, spare));
     }
 
-    /// Whether [`WriteQueue::room`] is certain to return [`NoRoom::Full`].
+    /// Whether [`WriteQueue::available_bytes`] is certain to return [`NoSpace::Full`].
     pub(super) fn is_full(&mut self, blocks: u32) -> bool {
-        self.open.is_none() && self.place(blocks) == Err(NoRoom::Full)
+        self.open.is_none() && self.place(blocks) == Err(NoSpace::Full)
     }
 
     /// Takes the contents of the first write, which keeps its place until it is completed.
@@ -143,7 +153,7 @@ impl WriteQueue {
     /// Records that the first write is durable.
     pub(super) fn complete(&mut self, mut write: QueuedWrite) {
         self.closed.pop_front();
-        self.held.add(write.serial, write.block, write.runs);
+        self.pending.add(write.serial, write.block, write.runs);
         self.spare_pieces.append(&mut write.pieces);
         self.spare_pieces.truncate(MAX_SPARE_PIECES);
         self.spare = write.pieces;
@@ -151,8 +161,8 @@ impl WriteQueue {
 
     /// Moves the head past a write of `blocks` blocks at `block` that records `tail`.
     pub(super) fn advance(&mut self, block: u32, blocks: u32, tail: u64) {
-        if self.ring.wrote(block, blocks, tail) {
-            self.held.set_due(true);
+        if self.ring.record_write(block, blocks, tail) {
+            self.pending.set_due(true);
         }
     }
 
@@ -173,12 +183,12 @@ impl WriteQueue {
     fn oldest(&mut self) -> Option<(u64, u32)> {
         let queued = self.closed.front().map(|it| (it.serial, it.block));
         let queued = queued.filter(|_| !is_planted(Planted::JournalForgetsQueued));
-        self.held.oldest().or(queued)
+        self.pending.oldest().or(queued)
     }
 
     /// Closes the open write, and returns the first block and the capacity of the next write with
     /// runs. Queues a write that records the tail if one must precede it.
-    fn place_next(&mut self, min: u32) -> Result<(u32, u32), NoRoom> {
+    fn place_next(&mut self, min: u32) -> Result<(u32, u32), NoSpace> {
         loop {
             self.close_open();
             match self.place(min)? {
@@ -211,25 +221,25 @@ impl WriteQueue {
 
     /// Returns the first block and the capacity of a new write of at least `min` blocks. The
     /// capacity is 0 if a write without runs must first record the tail.
-    fn place(&mut self, min: u32) -> Result<(u32, u32), NoRoom> {
+    fn place(&mut self, min: u32) -> Result<(u32, u32), NoSpace> {
         if self.is_suspended {
-            return Err(NoRoom::NotYet);
+            return Err(NoSpace::NotYet);
         }
         if self.len() >= MAX_QUEUED {
-            return Err(NoRoom::Full);
+            return Err(NoSpace::Full);
         }
         let tail = self.tail();
         let position = match self.ring.next(min, tail) {
-            Next::Runs { block, room } => {
-                let room = room.saturating_sub(self.reserved(block));
-                (room >= min).then_some((block, room.min(self.max_write_blocks)))
+            Next::Runs { block, capacity } => {
+                let capacity = capacity.saturating_sub(self.reserved(block));
+                (capacity >= min).then_some((block, capacity.min(self.max_write_blocks)))
             }
-            Next::Statement { block } => Some((block, 0)),
+            Next::TailUpdate { block } => Some((block, 0)),
             Next::Full => None,
         };
-        position.ok_or(match self.held.is_due() {
-            true => NoRoom::NotYet,
-            false => NoRoom::Full,
+        position.ok_or(match self.pending.is_due() {
+            true => NoSpace::NotYet,
+            false => NoSpace::Full,
         })
     }
 
@@ -241,7 +251,7 @@ impl WriteQueue {
             .closed
             .iter()
             .filter(|it| shape.chunk_of(it.block) == next);
-        self.held.blocks_in(shape, next) + queued.map(|it| it.blocks).sum::<u32>()
+        self.pending.blocks_in(shape, next) + queued.map(|it| it.blocks).sum::<u32>()
     }
 }
 
@@ -253,7 +263,7 @@ impl QueuedWrite {
     }
 
     /// Returns the number of bytes that can still be added.
-    const fn room(&self) -> usize {
+    const fn available_bytes(&self) -> usize {
         (self.blocks as usize * BLOCK_LEN).saturating_sub(self.len)
     }
 }

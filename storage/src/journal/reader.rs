@@ -24,12 +24,12 @@ pub(crate) trait Blocks {
 
 /// A complete run and the location of its frames in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct FoundRun {
+pub(crate) struct LocatedRun {
     pub(crate) run: JournalRun,
     pub(crate) frames: Range<u64>,
 }
 
-impl FoundRun {
+impl LocatedRun {
     /// Returns the size of its frames in bytes.
     pub(crate) const fn len(&self) -> usize {
         (self.frames.end - self.frames.start) as usize
@@ -38,17 +38,17 @@ impl FoundRun {
 
 /// A complete write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct FoundWrite {
+pub(crate) struct RecoveredWrite {
     pub(crate) serial: u64,
     pub(crate) blocks: Range<u32>,
-    pub(crate) runs: Vec<FoundRun>,
+    pub(crate) runs: Vec<LocatedRun>,
 }
 
 /// The recovered contents of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecoveredJournal {
     /// The writes from the tail on, oldest first.
-    pub(crate) writes: Vec<FoundWrite>,
+    pub(crate) writes: Vec<RecoveredWrite>,
     /// Serial of the next write.
     pub(crate) serial: u64,
     /// The block for the next write: after the last write, or at the start of the next chunk.
@@ -104,7 +104,7 @@ pub(crate) async fn read<B: Blocks>(
     let newest = heads
         .iter()
         .max_by_key(|head| (head.write.epoch, head.write.serial));
-    if let Some(Header { write, block }) = newest.filter(|newest| newest.write.closes) {
+    if let Some(Header { write, block }) = newest.filter(|newest| newest.write.is_closing) {
         // The journal is empty, because any later write would have overwritten this one.
         return Ok(RecoveredJournal {
             writes: Vec::new(),
@@ -115,7 +115,7 @@ pub(crate) async fn read<B: Blocks>(
             is_damaged: false,
         });
     }
-    let mut found = RecoveredJournal {
+    let mut recovered = RecoveredJournal {
         writes: Vec::new(),
         serial: 1,
         head: shape.first_of(0),
@@ -126,29 +126,31 @@ pub(crate) async fn read<B: Blocks>(
     let mut latest = 0;
     if let Some(newest) = newest {
         let last = reader.last_of_chunk(*newest).await?;
-        (found.serial, found.head) = last.write.tail;
-        (found.tail, latest) = (found.serial, last.write.epoch);
+        (recovered.serial, recovered.head) = last.write.tail;
+        (recovered.tail, latest) = (recovered.serial, last.write.epoch);
     }
     loop {
-        while let Some((epoch, write)) = reader.next_write(&found, &heads).await? {
-            found.epoch = found.epoch.max(epoch);
-            found.serial += 1;
-            found.head = write.blocks.end;
-            found.writes.push(write);
+        while let Some((epoch, write)) = reader.next_write(&recovered, &heads).await? {
+            recovered.epoch = recovered.epoch.max(epoch);
+            recovered.serial += 1;
+            recovered.head = write.blocks.end;
+            recovered.writes.push(write);
         }
-        let Some(later) = reader.later(&found, &heads).await? else {
+        let Some(later_write) = reader.find_later_write(&recovered, &heads).await? else {
             // If a torn write starts the next chunk, the next write must overwrite it. Otherwise
             // its header would still appear to be the newest.
-            let next = shape.first_of(shape.after(shape.chunk_of(found.head.saturating_sub(1))));
-            let is_torn = |head: &Header| head.block == next && head.write.serial == found.serial;
+            let next =
+                shape.first_of(shape.after(shape.chunk_of(recovered.head.saturating_sub(1))));
+            let is_torn =
+                |head: &Header| head.block == next && head.write.serial == recovered.serial;
             if heads.iter().any(is_torn) {
-                found.head = next;
+                recovered.head = next;
             }
-            found.epoch = found.epoch.max(latest);
-            return Ok(found);
+            recovered.epoch = recovered.epoch.max(latest);
+            return Ok(recovered);
         };
-        found.is_damaged = true;
-        (found.serial, found.head) = (later.write.serial, later.block);
+        recovered.is_damaged = true;
+        (recovered.serial, recovered.head) = (later_write.write.serial, later_write.block);
     }
 }
 
@@ -182,27 +184,28 @@ impl<B: Blocks> Reader<'_, B> {
     /// Returns the next write in the chain and its epoch, if it is complete.
     async fn next_write(
         &mut self,
-        found: &RecoveredJournal,
+        recovered: &RecoveredJournal,
         heads: &[Header],
-    ) -> Result<Option<(u32, FoundWrite)>, B::Error> {
+    ) -> Result<Option<(u32, RecoveredWrite)>, B::Error> {
         // The write follows its predecessor or starts the next chunk, whose first header is already
         // known.
-        let last = self.shape.chunk_of(found.head.saturating_sub(1));
-        let behind = match found.head < self.shape.end_of(last) {
-            true => self.header(found.head).await?,
+        let last = self.shape.chunk_of(recovered.head.saturating_sub(1));
+        let adjacent = match recovered.head < self.shape.end_of(last) {
+            true => self.header(recovered.head).await?,
             false => None,
         };
         let start = self.shape.first_of(self.shape.after(last));
         let at_start = heads.iter().find(|head| head.block == start).copied();
-        let mut next: Option<(u32, FoundWrite)> = None;
-        for header in behind.into_iter().chain(at_start) {
-            let is_next = header.write.serial == found.serial && header.write.epoch >= found.epoch;
+        let mut next: Option<(u32, RecoveredWrite)> = None;
+        for header in adjacent.into_iter().chain(at_start) {
+            let is_next =
+                header.write.serial == recovered.serial && header.write.epoch >= recovered.epoch;
             // A write after a restart may not have fitted where an earlier torn write is, so both
             // places may have this serial.
             let is_newer = next.as_ref().is_none_or(|next| header.write.epoch > next.0);
             if is_next
                 && is_newer
-                && let Some(write) = self.whole(header).await?
+                && let Some(write) = self.read_complete_write(header).await?
             {
                 next = Some((header.write.epoch, write));
             }
@@ -210,7 +213,10 @@ impl<B: Blocks> Reader<'_, B> {
         Ok(next)
     }
 
-    async fn whole(&mut self, header: Header) -> Result<Option<FoundWrite>, B::Error> {
+    async fn read_complete_write(
+        &mut self,
+        header: Header,
+    ) -> Result<Option<RecoveredWrite>, B::Error> {
         let Header { write, block } = header;
         let seed = self.seed;
         let Some(end) = block.checked_add(write.blocks()) else {
@@ -221,11 +227,11 @@ impl<B: Blocks> Reader<'_, B> {
             return Ok(None);
         };
         let start = u64::from(block) * BLOCK_LEN as u64;
-        let runs = runs.into_iter().map(|(run, frames)| FoundRun {
+        let runs = runs.into_iter().map(|(run, frames)| LocatedRun {
             run,
             frames: start + frames.start as u64..start + frames.end as u64,
         });
-        Ok(Some(FoundWrite {
+        Ok(Some(RecoveredWrite {
             serial: write.serial,
             blocks: block..end,
             runs: runs.collect(),
@@ -234,24 +240,26 @@ impl<B: Blocks> Reader<'_, B> {
 
     /// Returns the earliest write beyond the end of the chain. One exists only if the journal is
     /// damaged.
-    async fn later(
+    async fn find_later_write(
         &mut self,
-        found: &RecoveredJournal,
+        recovered: &RecoveredJournal,
         heads: &[Header],
     ) -> Result<Option<Header>, B::Error> {
-        let last = self.shape.chunk_of(found.head.saturating_sub(1));
+        let last = self.shape.chunk_of(recovered.head.saturating_sub(1));
         let next = self.shape.after(last);
-        let mut later: Vec<Header> = heads.to_vec();
+        let mut candidates: Vec<Header> = heads.to_vec();
         for blocks in [
-            found.head..self.shape.end_of(last),
+            recovered.head..self.shape.end_of(last),
             self.shape.first_of(next)..self.shape.end_of(next),
         ] {
             for block in blocks {
-                later.extend(self.header(block).await?);
+                candidates.extend(self.header(block).await?);
             }
         }
-        later.retain(|header| header.write.serial > found.serial);
-        Ok(later.into_iter().min_by_key(|header| header.write.serial))
+        candidates.retain(|header| header.write.serial > recovered.serial);
+        Ok(candidates
+            .into_iter()
+            .min_by_key(|header| header.write.serial))
     }
 
     async fn header(&mut self, block: u32) -> Result<Option<Header>, B::Error> {
@@ -264,7 +272,11 @@ impl<B: Blocks> Reader<'_, B> {
     async fn from(&mut self, block: u32) -> Result<&[u8], B::Error> {
         let chunk = self.shape.chunk_of(block);
         let start = chunk * self.shape.chunk_blocks;
-        if self.chunk.as_ref().is_none_or(|(known, _)| *known != chunk) {
+        if self
+            .chunk
+            .as_ref()
+            .is_none_or(|(cached_chunk, _)| *cached_chunk != chunk)
+        {
             let bytes = self.blocks.read(start..self.shape.end_of(chunk)).await?;
             self.chunk = Some((chunk, bytes));
         }

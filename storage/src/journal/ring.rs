@@ -14,10 +14,10 @@ use crate::planted::checks_invariants;
 /// The next possible journal write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// A write with runs can start at `block` and use up to `room` blocks.
-    Runs { block: u32, room: u32 },
+    /// A write with runs can start at `block` and use up to `capacity` blocks.
+    Runs { block: u32, capacity: u32 },
     /// A write without runs must first record the tail at `block`.
-    Statement { block: u32 },
+    TailUpdate { block: u32 },
     /// There is no space until older runs have been flushed to their logs.
     Full,
 }
@@ -38,17 +38,17 @@ pub(crate) struct Ring {
 
 impl Ring {
     /// Resumes from the recovered state.
-    pub(crate) fn new(shape: Shape, found: &RecoveredJournal) -> Self {
+    pub(crate) fn new(shape: Shape, recovered: &RecoveredJournal) -> Self {
         let mut last = vec![0; shape.chunks as usize];
-        for write in &found.writes {
+        for write in &recovered.writes {
             last[shape.chunk_of(write.blocks.start) as usize] = write.serial;
         }
         Self {
             shape,
-            serial: found.serial,
-            head: found.head,
+            serial: recovered.serial,
+            head: recovered.head,
             last,
-            recorded_tail: found.tail,
+            recorded_tail: recovered.tail,
         }
     }
 
@@ -71,17 +71,17 @@ impl Ring {
         if self.head + min <= runs_end {
             return Next::Runs {
                 block: self.head,
-                room: runs_end - self.head,
+                capacity: runs_end - self.head,
             };
         }
         let next = self.shape.after(chunk);
         let last = self.last[next as usize];
         let block = self.shape.first_of(next);
-        let room = self.shape.max_blocks();
+        let capacity = self.shape.max_blocks();
         match (last < self.recorded_tail, last < tail) {
-            (true, _) => Next::Runs { block, room },
+            (true, _) => Next::Runs { block, capacity },
             (false, true) if self.head < self.shape.end_of(chunk) => {
-                Next::Statement { block: self.head }
+                Next::TailUpdate { block: self.head }
             }
             _ => Next::Full,
         }
@@ -90,12 +90,12 @@ impl Ring {
     /// Places the write that marks the journal as empty, when no runs are needed. It goes at the
     /// start of a chunk, where a reader looks first. A write that records the tail may be required
     /// before it.
-    pub(crate) fn closing_place(&self) -> Next {
+    pub(crate) fn closing_block(&self) -> Next {
         let first = self.shape.first_of(0);
         if self.head == first {
             return Next::Runs {
                 block: first,
-                room: 0,
+                capacity: 0,
             };
         }
         let chunk = self.shape.chunk_of(self.head - 1);
@@ -103,9 +103,9 @@ impl Ring {
         match self.last[next as usize] < self.recorded_tail {
             true => Next::Runs {
                 block: self.shape.first_of(next),
-                room: 0,
+                capacity: 0,
             },
-            false if self.head < self.shape.end_of(chunk) => Next::Statement { block: self.head },
+            false if self.head < self.shape.end_of(chunk) => Next::TailUpdate { block: self.head },
             false => Next::Full,
         }
     }
@@ -125,13 +125,13 @@ impl Ring {
         let current = self.shape.chunk_of(self.head.saturating_sub(1));
         let others = (0..self.shape.chunks).filter(|chunk| *chunk != current);
         let free = others.filter(|chunk| self.last[*chunk as usize] < tail);
-        let rest = self.shape.runs_end(current).saturating_sub(self.head);
-        rest + free.count() as u32 * self.shape.max_blocks()
+        let remaining = self.shape.runs_end(current).saturating_sub(self.head);
+        remaining + free.count() as u32 * self.shape.max_blocks()
     }
 
     /// Records that a write of `blocks` blocks at `block` will be durable, along with its `tail`,
     /// before the next one starts. Returns whether it starts a chunk.
-    pub(crate) fn wrote(&mut self, block: u32, blocks: u32, tail: u64) -> bool {
+    pub(crate) fn record_write(&mut self, block: u32, blocks: u32, tail: u64) -> bool {
         let chunk = self.shape.chunk_of(block);
         self.last[chunk as usize] = self.serial;
         self.head = block + blocks;

@@ -29,7 +29,7 @@ pub struct JournalStats {
     /// Bytes of the writes, with headers and padding.
     pub written_bytes: u64,
     /// Bytes rewritten to move stuck runs.
-    pub carried_bytes: u64,
+    pub relocated_bytes: u64,
     /// Whether a write has failed, which disables the journal until the broker restarts.
     pub has_failed: bool,
 }
@@ -134,7 +134,7 @@ impl<D: Disk> Storage<D> {
     #[must_use]
     pub fn journal_held_blocks(&self) -> u32 {
         let journal = self.shared.journal();
-        journal.map_or(0, |journal| journal.core.queue().held.blocks())
+        journal.map_or(0, |journal| journal.core.queue().pending.blocks())
     }
 
     /// Returns up to `count` logs whose runs block reuse of the oldest chunk, oldest first. This
@@ -176,24 +176,24 @@ impl<D: Disk> Storage<D> {
         now: Timestamp,
     ) -> Result<JournalDrained, ChangeError> {
         let shared = &self.shared;
-        let apart = Shared::new(shared.disk.clone(), shared.root.clone(), shared.limits);
-        let Some((journal, report)) = Journal::open_existing(&apart, name).await? else {
+        let temporary = Shared::new(shared.disk.clone(), shared.root.clone(), shared.limits);
+        let Some((journal, report)) = Journal::open_existing(&temporary, name).await? else {
             return Ok(JournalDrained::default());
         };
-        let (apart, journal) = (Rc::new(apart), Rc::new(journal));
-        apart.set_journal(Rc::clone(&journal));
+        let (temporary, journal) = (Rc::new(temporary), Rc::new(journal));
+        temporary.set_journal(Rc::clone(&journal));
         let mut done = JournalDrained {
             is_damaged: report.is_damaged,
             ..JournalDrained::default()
         };
         for id in journal.logs() {
-            match destage_log(&apart, id, now).await? {
-                DrainOutcome::All => done.logs += 1,
-                DrainOutcome::Hole => {
+            match destage_log(&temporary, id, now).await? {
+                DrainOutcome::Complete => done.logs += 1,
+                DrainOutcome::Gap => {
                     journal.forget(id);
                     done.logs += 1;
                 }
-                DrainOutcome::Gone => {
+                DrainOutcome::Deleted => {
                     journal.forget(id);
                     done.gone.push(id);
                 }
@@ -201,7 +201,7 @@ impl<D: Disk> Storage<D> {
             }
         }
         if done.damaged.is_empty() {
-            journal.close(&apart, now).await?;
+            journal.close(&temporary, now).await?;
         }
         Ok(done)
     }
@@ -217,10 +217,10 @@ impl<D: Disk> Storage<D> {
 
 /// The outcome of draining one log's runs from a journal.
 enum DrainOutcome {
-    All,
+    Complete,
     /// All runs were written, after a range of missing records.
-    Hole,
-    Gone,
+    Gap,
+    Deleted,
     Damaged,
 }
 
@@ -232,7 +232,7 @@ async fn destage_log<D: Disk>(
 ) -> Result<DrainOutcome, ChangeError> {
     match storage.disk.list(&log_dir(&storage.root, id)).await {
         Err(error) if error.is_not_found() && !is_planted(Planted::JournalMakesLogs) => {
-            return Ok(DrainOutcome::Gone);
+            return Ok(DrainOutcome::Deleted);
         }
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
@@ -246,16 +246,16 @@ async fn destage_log<D: Disk>(
         settings,
         LeaderEpoch(0),
         now,
-        crate::Copies::Unknown,
+        crate::ReplicaCount::Unknown,
     )
     .await;
     let (log, _) = opened.map_err(|OpenError::Disk(error)| error)?;
-    let brought = log.confirm_last_write().await;
-    match log.latched() {
-        Some(Latch::Damaged { .. }) => match log.keep_hole().await? {
-            true => Ok(DrainOutcome::Hole),
+    let result = log.confirm_last_write().await;
+    match log.latch_reason() {
+        Some(Latch::Damaged { .. }) => match log.preserve_gap().await? {
+            true => Ok(DrainOutcome::Gap),
             false => Ok(DrainOutcome::Damaged),
         },
-        _ => brought.map(|()| DrainOutcome::All),
+        _ => result.map(|()| DrainOutcome::Complete),
     }
 }

@@ -7,8 +7,8 @@ use super::codec::{HEADER_LEN, JournalRun};
 use super::file::position;
 use super::handle::Journal;
 use super::held::LogProgress;
-use super::queue::{NoRoom, QueuedWrite, SHARD_WRITE_BLOCKS};
-use super::reader::FoundRun;
+use super::queue::{NoSpace, QueuedWrite, SHARD_WRITE_BLOCKS};
+use super::reader::LocatedRun;
 use crate::disk::{BLOCK_LEN, Disk};
 use crate::log::{Log, LogShared};
 use crate::planted::{Planted, is_planted};
@@ -51,9 +51,9 @@ impl StagedRuns {
 }
 
 impl Placement {
-    const fn locate(self, run: JournalRun, frames: &Range<usize>) -> FoundRun {
+    const fn locate(self, run: JournalRun, frames: &Range<usize>) -> LocatedRun {
         let origin = position(self.block) + self.start as u64;
-        FoundRun {
+        LocatedRun {
             run,
             frames: origin + frames.start as u64..origin + frames.end as u64,
         }
@@ -92,20 +92,20 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Removes `log` from the queue for the next write.
-    pub(crate) fn leave(&self, log: &Log<D>) {
+    pub(crate) fn dequeue(&self, log: &Log<D>) {
         let log = log.downgrade();
         self.waiting.borrow_mut().retain(|it| !it.ptr_eq(&log));
         leave_queue(&log);
     }
 
-    /// Submits the frames of the waiting logs. Logs keep waiting only for [`NoRoom::NotYet`].
+    /// Submits the frames of the waiting logs. Logs keep waiting only for [`NoSpace::NotYet`].
     pub(super) fn submit(&self, disk: &D) {
         while let Some(min) = self.first_waiting() {
-            let room = self.core.queue().room(min);
-            match room.map(|room| self.stage(room)) {
+            let available = self.core.queue().available_bytes(min);
+            match available.map(|available| self.stage(available)) {
                 Ok(true) => self.submit_staged(disk),
-                Ok(false) | Err(NoRoom::Full) => self.reject_waiting(),
-                Err(NoRoom::NotYet) => return,
+                Ok(false) | Err(NoSpace::Full) => self.reject_waiting(),
+                Err(NoSpace::NotYet) => return,
             }
         }
     }
@@ -123,13 +123,13 @@ impl<D: Disk> Journal<D> {
             placement
         };
         let count = self.commit_staged(placement);
-        self.show(count, disk, &page, placement.start);
+        self.make_readable(count, disk, &page, placement.start);
     }
 
-    /// Copies the runs of the first waiting logs while they fit in `room` bytes. Returns whether
+    /// Copies the runs of the first waiting logs while they fit in `available` bytes. Returns whether
     /// any does.
-    pub(super) fn stage(&self, room: usize) -> bool {
-        let room = room.min(SHARD_WRITE_BLOCKS as usize * BLOCK_LEN - HEADER_LEN);
+    pub(super) fn stage(&self, available: usize) -> bool {
+        let available = available.min(SHARD_WRITE_BLOCKS as usize * BLOCK_LEN - HEADER_LEN);
         let StagedRuns { bytes, runs } = &mut *self.staged.borrow_mut();
         bytes.clear();
         runs.clear();
@@ -138,7 +138,7 @@ impl<D: Disk> Journal<D> {
             bytes.resize(start, 0);
             let (run, mark) = log.copy_for_journal(bytes);
             let end = bytes.len();
-            if end > room {
+            if end > available {
                 bytes.truncate(start - HEADER_LEN);
                 break;
             }
@@ -159,7 +159,7 @@ impl<D: Disk> Journal<D> {
             let log = log.expect("the staged logs are the first that wait");
             log.mark_journaled();
             log.set_queued(false);
-            mark.hold(&placement.locate(run, &frames));
+            mark.add_run(&placement.locate(run, &frames));
             self.submitted.borrow_mut().push_back(SubmittedRun {
                 log: log.downgrade(),
                 run,
@@ -172,10 +172,10 @@ impl<D: Disk> Journal<D> {
 
     /// Makes the last `count` submitted runs readable. `page` has the bytes of their write from
     /// `start` on. The logs' tail caches retain it, so its memory is divided among them.
-    pub(super) fn show(&self, count: usize, disk: &D, page: &D::Page, start: usize) {
+    pub(super) fn make_readable(&self, count: usize, disk: &D, page: &D::Page, start: usize) {
         let submitted = self.submitted.borrow();
         let runs = submitted.range(submitted.len() - count..);
-        let all: usize = runs.clone().map(|it| it.frames.len()).sum();
+        let total_len: usize = runs.clone().map(|it| it.frames.len()).sum();
         for SubmittedRun {
             log, run, frames, ..
         } in runs
@@ -183,8 +183,8 @@ impl<D: Disk> Journal<D> {
             let Some(log) = log.upgrade().map(Log::from_shared) else {
                 continue;
             };
-            let share = (disk.memory_of(page) * frames.len()).div_ceil(all);
-            log.journaling(run, page, frames.start - start..frames.end - start, share);
+            let share = (disk.memory_of(page) * frames.len()).div_ceil(total_len);
+            log.on_run_submitted(run, page, frames.start - start..frames.end - start, share);
             if is_planted(Planted::JournalNotAwaited) {
                 log.journaled(run);
             }

@@ -1,7 +1,7 @@
 //! Tests the recovery of an in-memory journal after torn and corrupt writes.
 
 use super::codec::{HEADER_LEN, JournalRun, JournalWrite, LABEL_BLOCKS, Label, Shape};
-use super::reader::{FoundWrite, RecoveredJournal};
+use super::reader::{RecoveredJournal, RecoveredWrite};
 use super::ring::{Next, Ring};
 use super::{fuzz, read_counting, read_image};
 use crate::disk::{BLOCK_LEN, SECTOR_LEN};
@@ -15,9 +15,9 @@ struct Model {
     ring: Ring,
     epoch: u32,
     /// The durable writes that are still needed, oldest first.
-    needed: Vec<FoundWrite>,
+    needed: Vec<RecoveredWrite>,
     /// The number of wrap-arounds, counted by later writes that start in the first chunk.
-    laps: u32,
+    wraparounds: u32,
 }
 
 impl Model {
@@ -28,22 +28,22 @@ impl Model {
         let label = Label { shape, id };
         let mut file = label.encode();
         file.resize(shape.bytes() as usize, 0);
-        let (_, found) = read_image(&file).expect("the label holds");
+        let (_, recovered) = read_image(&file).expect("the label holds");
         Self {
             rng,
             label,
             file,
-            ring: Ring::new(shape, &found),
+            ring: Ring::new(shape, &recovered),
             epoch: 1,
             needed: Vec::new(),
-            laps: 0,
+            wraparounds: 0,
         }
     }
 
-    /// The bytes of the next write, with up to `room` blocks.
-    fn write(&mut self, room: u32, tail: (u64, u32)) -> Vec<u8> {
+    /// The bytes of the next write, with up to `capacity` blocks.
+    fn write(&mut self, capacity: u32, tail: (u64, u32)) -> Vec<u8> {
         let (mut bytes, mut run_at) = (vec![0; HEADER_LEN], Vec::new());
-        let len = self.rng.usize(0..=room as usize * BLOCK_LEN);
+        let len = self.rng.usize(0..=capacity as usize * BLOCK_LEN);
         while bytes.len() + 2 * HEADER_LEN <= len {
             let frames = self.rng.usize(HEADER_LEN..=len - bytes.len() - HEADER_LEN) / 16 * 16;
             let log = LogId {
@@ -82,23 +82,23 @@ impl Model {
     /// Closes the journal when no write is needed any more.
     fn close(&mut self, torn: bool) {
         let serial = self.ring.serial();
-        let (block, closes) = match self.ring.closing_place() {
+        let (block, is_closing) = match self.ring.closing_block() {
             Next::Runs { block, .. } => (block, true),
-            Next::Statement { block } => (block, false),
+            Next::TailUpdate { block } => (block, false),
             Next::Full => panic!("there is always a place"),
         };
         let header = JournalWrite {
-            closes,
+            is_closing,
             ..JournalWrite::new(serial, (serial, block), self.epoch, Timestamp(7))
         };
-        let mut bytes = header.alone(self.label.seed());
+        let mut bytes = header.encode_empty(self.label.seed());
         bytes.resize(BLOCK_LEN, 0);
         self.put(block as usize * BLOCK_LEN, &bytes, torn);
-        match (torn, closes) {
+        match (torn, is_closing) {
             (true, _) => self.start(),
             (false, true) => self.ring.closed(block),
             (false, false) => {
-                self.ring.wrote(block, 1, serial);
+                self.ring.record_write(block, 1, serial);
                 self.close(false);
             }
         }
@@ -106,7 +106,7 @@ impl Model {
 
     /// Restarts the broker.
     fn start(&mut self) {
-        self.ring = Ring::new(self.label.shape, &self.found());
+        self.ring = Ring::new(self.label.shape, &self.recover_and_check());
         self.epoch += 1;
     }
 
@@ -123,27 +123,27 @@ impl Model {
             .first()
             .map(|write| (write.serial, write.blocks.start));
         let min = self.rng.u32(1..=self.label.shape.max_blocks());
-        let (block, room) = match self
+        let (block, capacity) = match self
             .ring
             .next(min, oldest.map_or(serial, |(serial, _)| serial))
         {
-            Next::Runs { block, room } => (block, room),
-            Next::Statement { block } => (block, 0),
+            Next::Runs { block, capacity } => (block, capacity),
+            Next::TailUpdate { block } => (block, 0),
             Next::Full => return self.needed.clear(),
         };
         let tail = oldest.unwrap_or((serial, block));
-        let mut bytes = self.write(room, tail);
+        let mut bytes = self.write(capacity, tail);
         let len = bytes.len();
         bytes.resize(len.next_multiple_of(BLOCK_LEN), 0);
         let blocks = (bytes.len() / BLOCK_LEN) as u32;
-        self.laps += u32::from(block == LABEL_BLOCKS && serial > 1);
+        self.wraparounds += u32::from(block == LABEL_BLOCKS && serial > 1);
         let at = block as usize * BLOCK_LEN;
         self.put(at, &bytes, torn);
         // The padding of the last block is irrelevant.
-        let is_whole = self.file[at..at + len] == bytes[..len];
-        if is_whole {
-            let (_, found) = read_image(&self.file).expect("the label holds");
-            let last = found.writes.last().expect("it was just written");
+        let is_complete = self.file[at..at + len] == bytes[..len];
+        if is_complete {
+            let (_, recovered) = read_image(&self.file).expect("the label holds");
+            let last = recovered.writes.last().expect("it was just written");
             assert_eq!(
                 (last.serial, last.blocks.clone()),
                 (serial, block..block + blocks)
@@ -152,34 +152,34 @@ impl Model {
         }
         match torn {
             false => {
-                self.ring.wrote(block, blocks, tail.0);
+                self.ring.record_write(block, blocks, tail.0);
             }
             true => self.start(),
         }
     }
 
     /// Recovers the journal and checks that it has all needed writes.
-    fn found(&self) -> RecoveredJournal {
-        let (label, found) = read_image(&self.file).expect("the label holds");
+    fn recover_and_check(&self) -> RecoveredJournal {
+        let (label, recovered) = read_image(&self.file).expect("the label holds");
         assert_eq!(label, self.label);
-        assert!(!found.is_damaged, "nothing was harmed: {found:?}");
+        assert!(!recovered.is_damaged, "nothing was harmed: {recovered:?}");
         let tail = self
             .needed
             .first()
-            .map_or(found.serial, |write| write.serial);
-        let needed = found.writes.iter().filter(|write| write.serial >= tail);
+            .map_or(recovered.serial, |write| write.serial);
+        let needed = recovered.writes.iter().filter(|write| write.serial >= tail);
         assert!(
             needed.eq(&self.needed),
-            "{found:?} instead of {:?}",
+            "{recovered:?} instead of {:?}",
             self.needed
         );
-        found
+        recovered
     }
 }
 
 #[test]
 fn needed_runs_survive_repeated_power_loss() {
-    let mut laps = 0;
+    let mut wraparounds = 0;
     for seed in 0..400 {
         let mut model = Model::new(seed);
         let tears = model.rng.u8(2..10);
@@ -189,17 +189,20 @@ fn needed_runs_survive_repeated_power_loss() {
                 true => model.close(torn),
                 false => model.step(torn),
             }
-            let found = model.found();
-            assert_eq!(found.serial, model.ring.serial(), "seed {seed}");
+            let recovered = model.recover_and_check();
+            assert_eq!(recovered.serial, model.ring.serial(), "seed {seed}");
         }
-        laps += model.laps;
+        wraparounds += model.wraparounds;
     }
-    assert!(laps > 1_000, "{laps} laps are too few to mean much");
+    assert!(
+        wraparounds > 1_000,
+        "{wraparounds} laps are too few to mean much"
+    );
 }
 
 #[test]
 fn damage_before_the_last_write_is_reported() {
-    let (mut reported, mut harmed) = (0, 0);
+    let (mut reported, mut corrupted) = (0, 0);
     for seed in 0..300 {
         let mut model = Model::new(seed);
         for _ in 0..model.rng.u32(3..40) {
@@ -212,24 +215,24 @@ fn damage_before_the_last_write_is_reported() {
         let victim = model.needed[model.rng.usize(..last)].clone();
         let at = victim.blocks.start as usize * BLOCK_LEN + model.rng.usize(..HEADER_LEN);
         model.file[at] ^= 1;
-        let (_, found) = read_image(&model.file).expect("the label holds");
-        harmed += 1;
-        reported += u32::from(found.is_damaged);
+        let (_, recovered) = read_image(&model.file).expect("the label holds");
+        corrupted += 1;
+        reported += u32::from(recovered.is_damaged);
         assert!(
-            found
+            recovered
                 .writes
                 .iter()
                 .all(|write| write.serial != victim.serial)
         );
         assert_eq!(
-            found.serial,
+            recovered.serial,
             model.ring.serial(),
             "what follows is found, seed {seed}"
         );
     }
     assert!(
-        harmed > 50 && reported == harmed,
-        "{reported} of {harmed} were told"
+        corrupted > 50 && reported == corrupted,
+        "{reported} of {corrupted} were told"
     );
 }
 
@@ -250,7 +253,7 @@ fn many_small_writes_are_found_by_reading_the_file_about_once() {
     model.label.shape = shape;
     model.file = model.label.encode();
     model.file.resize(shape.bytes() as usize, 0);
-    model.ring = Ring::new(shape, &model.found());
+    model.ring = Ring::new(shape, &model.recover_and_check());
     for _ in 0..WRITES {
         let Next::Runs { block, .. } = model.ring.next(1, 1) else {
             panic!("half of it is free");
@@ -258,9 +261,9 @@ fn many_small_writes_are_found_by_reading_the_file_about_once() {
         let bytes = model.write(1, (1, LABEL_BLOCKS));
         let at = block as usize * BLOCK_LEN;
         model.file[at..at + bytes.len()].copy_from_slice(&bytes);
-        model.ring.wrote(block, 1, 1);
+        model.ring.record_write(block, 1, 1);
     }
-    let (_, found, read) = read_counting(&model.file).expect("the label holds");
-    assert_eq!(found.writes.len(), WRITES as usize);
+    let (_, recovered, read) = read_counting(&model.file).expect("the label holds");
+    assert_eq!(recovered.writes.len(), WRITES as usize);
     assert!(read <= shape.blocks() as usize, "{read} blocks");
 }

@@ -25,29 +25,29 @@ impl<D: Disk> Journal<D> {
         now: Timestamp,
         pause: impl AsyncFn(usize),
     ) {
-        let _alone = self.gate.enter().await;
+        let _guard = self.gate.enter().await;
         while self.first_waiting().is_some() || !self.submitted.borrow().is_empty() {
             match self.core.commit.try_turn() {
                 Ok(turn) => match self.write_queue(&turn, storage, now, &pause).await {
                     Ok(()) => turn.end(),
                     Err(error) => report_failure(&error),
                 },
-                Err(seen) if seen.has_failed => {}
-                Err(seen) => self.await_writer(&storage.disk, seen).await,
+                Err(progress) if progress.has_failed => {}
+                Err(progress) => self.await_writer(&storage.disk, progress).await,
             }
             self.settle();
         }
     }
 
     /// Submits frames while another shard has the turn, until it has made progress for this one.
-    async fn await_writer(&self, disk: &D, seen: Progress) {
+    async fn await_writer(&self, disk: &D, last_seen: Progress) {
         self.submit(disk);
         let serial = match self.submitted.borrow().front() {
             Some(first) => first.serial,
             None if self.waiting.borrow().is_empty() => return,
-            None => seen.durable + 1,
+            None => last_seen.durable + 1,
         };
-        let written = across(self.core.commit.wait(seen, serial));
+        let written = across(self.core.commit.wait(last_seen, serial));
         either(written, self.keep_submitting(disk, || true)).await;
     }
 
@@ -69,25 +69,25 @@ impl<D: Disk> Journal<D> {
         now: Timestamp,
         pause: &impl AsyncFn(usize),
     ) -> Result<(), DiskError> {
-        let (mut carried, mut last_len) = (0, 0);
+        let (mut relocated, mut last_len) = (0, 0);
         while self.first_waiting().is_some() || !self.core.queue().is_empty() {
             // Followers can have a batch once it is submitted, so they do not wait for the pause.
             let submitting = self.keep_submitting(&storage.disk, || self.has_followers.get());
             either(pause(last_len), submitting).await;
             if let Some((write, page)) = self.next_write(storage, now) {
-                (carried, last_len) = (0, page.as_ref().len());
+                (relocated, last_len) = (0, page.as_ref().len());
                 self.write_page(&page, write.block).await?;
                 let serial = write.serial;
                 self.core.queue().complete(write);
-                wake_batch(|| turn.completed(serial));
+                wake_batch(|| turn.mark_durable(serial));
                 self.settle();
             } else if let Some(min) = self.first_waiting() {
                 // Carry runs for at most one lap.
-                carried += 1;
-                if carried > self.core.label.shape.chunks {
-                    self.core.queue().held.set_due(false);
+                relocated += 1;
+                if relocated > self.core.label.shape.chunks {
+                    self.core.queue().pending.set_due(false);
                     self.reject_waiting();
-                } else if !self.carry(turn, min, storage, now).await? {
+                } else if !self.relocate(turn, min, storage, now).await? {
                     self.reject_waiting();
                 }
             }
@@ -105,7 +105,7 @@ impl<D: Disk> Journal<D> {
         };
         let count = self.commit_staged(placement);
         let page = self.seal(&mut write, &self.staged.borrow().bytes, &storage.disk, now);
-        self.show(count, &storage.disk, &page, 0);
+        self.make_readable(count, &storage.disk, &page, 0);
         Some((write, page))
     }
 
@@ -113,11 +113,11 @@ impl<D: Disk> Journal<D> {
     /// can share its page, which saves a copy.
     fn own_write(&self) -> Option<(QueuedWrite, Placement)> {
         let min = self.first_waiting()?;
-        let room = {
+        let available = {
             let mut queue = self.core.queue();
-            queue.is_empty().then(|| queue.room(min))?.ok()?
+            queue.is_empty().then(|| queue.available_bytes(min))?.ok()?
         };
-        if !self.stage(room) {
+        if !self.stage(available) {
             return None;
         }
         let (staged, mut queue) = (self.staged.borrow(), self.core.queue());
@@ -129,8 +129,14 @@ impl<D: Disk> Journal<D> {
         Some((queue.start().expect("a write is open"), placement))
     }
 
-    /// Builds the page of a write from its pieces, followed by `own`.
-    fn seal(&self, write: &mut QueuedWrite, own: &[u8], disk: &D, now: Timestamp) -> D::Page {
+    /// Builds the page of a write from its pieces, followed by `local_runs`.
+    fn seal(
+        &self,
+        write: &mut QueuedWrite,
+        local_runs: &[u8],
+        disk: &D,
+        now: Timestamp,
+    ) -> D::Page {
         let padded_len = write.len.next_multiple_of(BLOCK_LEN);
         let mut buffer = disk.buffer(padded_len);
         let (bytes, padding) = buffer.as_mut()[..padded_len].split_at_mut(write.len);
@@ -140,7 +146,7 @@ impl<D: Disk> Journal<D> {
             bytes[at..at + piece.len()].copy_from_slice(piece);
             at += piece.len();
         }
-        bytes[at..].copy_from_slice(own);
+        bytes[at..].copy_from_slice(local_runs);
         write.free_pieces();
         let origin = position(write.block);
         let starts = write.runs.iter().map(|(run, _)| run.frames.start);
@@ -165,8 +171,8 @@ impl<D: Disk> Journal<D> {
         storage: &Shared<D>,
         now: Timestamp,
     ) -> Result<bool, DiskError> {
-        let _alone = self.gate.enter().await;
-        if self.core.queue().held.oldest().is_some() {
+        let _guard = self.gate.enter().await;
+        if self.core.queue().pending.oldest().is_some() {
             return Ok(false);
         }
         let Some(turn) = across(self.core.commit.turn()).await else {
@@ -182,26 +188,26 @@ impl<D: Disk> Journal<D> {
     /// Suspends the queue and marks the journal as empty if it is. The caller has the turn.
     async fn write_closing(&self, storage: &Shared<D>, now: Timestamp) -> Result<bool, DiskError> {
         loop {
-            let (serial, place) = {
+            let (serial, position) = {
                 let mut queue = self.core.queue();
-                if !queue.is_empty() || queue.held.oldest().is_some() {
+                if !queue.is_empty() || queue.pending.oldest().is_some() {
                     return Ok(false);
                 }
                 queue.is_suspended = true;
-                (queue.ring.serial(), queue.ring.closing_place())
+                (queue.ring.serial(), queue.ring.closing_block())
             };
-            let (block, closes) = match place {
+            let (block, is_closing) = match position {
                 Next::Runs { block, .. } => (block, true),
-                Next::Statement { block } => (block, false),
+                Next::TailUpdate { block } => (block, false),
                 Next::Full => return Ok(false),
             };
             let header = JournalWrite {
-                closes,
+                is_closing,
                 ..JournalWrite::new(serial, (serial, block), self.core.epoch, now)
             };
-            let page = storage.page_of(&header.alone(self.core.label.seed()));
+            let page = storage.page_of(&header.encode_empty(self.core.label.seed()));
             self.write_page(&page, block).await?;
-            if closes {
+            if is_closing {
                 self.core.queue().ring.closed(block);
                 return Ok(true);
             }

@@ -77,7 +77,7 @@ impl<D: Disk> Log<D> {
     /// Returns a size that some frame of the block has at least, from `offset` on. An overestimate
     /// would starve a reader whose limit is lower.
     fn min_frame_len(&self, block: &BlockRange, offset: Offset) -> usize {
-        let known = self.shared.cursors.borrow().frame_len(block, offset);
+        let cursor_frame_len = self.shared.cursors.borrow().frame_len(block, offset);
         let mean_record = || {
             let end = self.behind(block).filter(|_| offset == block.span.base)?;
             let len = block
@@ -86,13 +86,13 @@ impl<D: Disk> Log<D> {
             // A frame can have a write header on each side.
             len.checked_sub(2 * FRAME_HEADER_LEN)
         };
-        known.or_else(mean_record).unwrap_or(0)
+        cursor_frame_len.or_else(mean_record).unwrap_or(0)
     }
 
     /// Locates the first frames of `range` in the tail cache or an append buffer.
     fn run_in_tail(&self, range: &Range<Offset>) -> Option<Run> {
         let select =
-            |bytes: &[u8], run: &Run| run.part(bytes, range.start, range.end, usize::MAX, true);
+            |bytes: &[u8], run: &Run| run.slice(bytes, range.start, range.end, usize::MAX, true);
         if let Some((page, run)) = self.shared.tail.borrow().find(range.start) {
             return select(page.as_ref(), run);
         }

@@ -14,11 +14,11 @@ use std::time::Duration;
 pub const MAX_WRITE_DELAY: Duration = Duration::from_millis(250);
 
 /// This many bytes are written without delay. A larger write would not be much more efficient.
-const ENOUGH_BYTES: usize = 128 << 10;
+const IMMEDIATE_WRITE_BYTES: usize = 128 << 10;
 
 /// A write in the last such fraction of `flush.ms` is flushed at once. Otherwise the flush would
 /// soon need another small write.
-const EARLY_FLUSH_PART: u64 = 8;
+const EARLY_FLUSH_DIVISOR: u64 = 8;
 
 impl<D: Disk> Log<D> {
     /// Whether the pending frames may stay unwritten for [`Log::time_to_flush`].
@@ -28,7 +28,7 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         let (appender, settings) = (&state.appender, &state.settings);
         let accepted = appender.accepted();
-        state.caches_little()
+        state.has_small_cached_write()
             && state.latch.is_none()
             && !state.needs_repair
             && !state.writes_in_bulk
@@ -50,8 +50,8 @@ impl<D: Disk> Log<D> {
     /// Writes the pending frames, unless another task has written those below `end`, and flushes
     /// if `flush.ms` is about to expire. Frames that arrive meanwhile stay pending.
     pub async fn write_delayed(&self, end: Offset, now: Timestamp) {
-        self.shared.state.borrow_mut().pass_to(now);
-        let _alone = self.shared.device.enter().await;
+        self.shared.state.borrow_mut().advance_clock(now);
+        let _guard = self.shared.device_gate.enter().await;
         if self.written_end() >= end {
             return;
         }
@@ -83,7 +83,7 @@ impl<D: Disk> State<D> {
     /// Whether `flush.ms` is about to expire for a frame that was accepted at this time.
     pub(super) fn is_nearly_due(&self, accepted: Timestamp) -> bool {
         let flush_ms = self.settings.flush_ms;
-        self.age_ms(accepted) >= flush_ms - flush_ms / EARLY_FLUSH_PART
+        self.age_ms(accepted) >= flush_ms - flush_ms / EARLY_FLUSH_DIVISOR
     }
 
     pub(super) fn age_ms(&self, since: Timestamp) -> u64 {
@@ -91,8 +91,8 @@ impl<D: Disk> State<D> {
     }
 
     /// Whether the pending frames are acknowledged from memory and too few for a large write.
-    pub(super) fn caches_little(&self) -> bool {
-        let enough = ENOUGH_BYTES.min(self.pending_limit / 2);
-        self.settings.write_caching && self.appender.pending_bytes() < enough
+    pub(super) fn has_small_cached_write(&self) -> bool {
+        let threshold = IMMEDIATE_WRITE_BYTES.min(self.pending_limit / 2);
+        self.settings.write_caching && self.appender.pending_bytes() < threshold
     }
 }

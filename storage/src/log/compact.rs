@@ -8,11 +8,11 @@
 
 use super::Log;
 use super::state::State;
-use super::walk::Walk;
+use super::walk::SegmentCursor;
 use crate::ReadError;
 use crate::compaction::{
     Aborted, Compacted, Due, FrameCleaner, KeyMapBuilder, NewestBatches, NewestOffsets,
-    RecordFilter, Scope, Unfinished, next_check, scope,
+    OpenTransactions, RecordFilter, Scope, next_check, scope,
 };
 use crate::disk::{Disk, DiskError, File};
 use crate::footer::Footer;
@@ -20,7 +20,7 @@ use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers;
 use crate::segment::{Segment, SegmentEndState, Stage};
-use crate::watch::{Pass, yield_now};
+use crate::watch::{GateGuard, yield_now};
 use millrace_model::{Compression, Frame, FrameFilter, Offset, Timestamp};
 use std::sync::Arc;
 
@@ -35,9 +35,9 @@ const MAX_INLINE_COMPRESSED_LEN: usize = 16 << 10;
 pub(super) enum EarlyExit {
     Disk(DiskError),
     /// Stored data is corrupt: the segment, the position and the reason.
-    Damaged(Offset, Position, String),
+    Corrupt(Offset, Position, String),
     /// Another task is changing the log, or has changed the segments that were to be rewritten.
-    BrokenOff,
+    Interrupted,
 }
 
 impl From<DiskError> for EarlyExit {
@@ -47,8 +47,8 @@ impl From<DiskError> for EarlyExit {
 }
 
 /// The state of a compaction pass.
-pub(super) struct Work {
-    pub(super) sieve: FrameProcessor<FrameCleaner>,
+pub(super) struct PassState {
+    pub(super) cleaner: FrameProcessor<FrameCleaner>,
     pub(super) covered_to: Offset,
     /// See [`RecordFilter::tombstones_from`].
     pub(super) tombstones_from: Offset,
@@ -58,22 +58,22 @@ pub(super) struct Work {
 
 /// A frame processor that can be moved to another thread for individual frames.
 pub(super) struct FrameProcessor<T> {
-    tool: Option<T>,
+    processor: Option<T>,
     /// Bytes of frames processed since the last yield.
-    worked: usize,
+    bytes_since_yield: usize,
 }
 
 impl<T> FrameProcessor<T> {
-    const fn new(tool: T) -> Self {
+    const fn new(processor: T) -> Self {
         Self {
-            tool: Some(tool),
-            worked: 0,
+            processor: Some(processor),
+            bytes_since_yield: 0,
         }
     }
 
     /// Returns the processor. Must not be called while a frame is being processed.
-    pub(super) fn at_rest(&mut self) -> &mut T {
-        self.tool.as_mut().expect("the processor was returned")
+    pub(super) fn idle_processor(&mut self) -> &mut T {
+        self.processor.as_mut().expect("the processor was returned")
     }
 }
 
@@ -100,18 +100,18 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`]; the log remains valid and may be partly compacted.
     pub async fn compact(&self, now: Timestamp, memory: usize) -> Result<Compacted, DiskError> {
-        let _alone = self.shared.compaction.enter().await;
+        let _guard = self.shared.compaction_gate.enter().await;
         let mut done = Compacted::default();
-        match self.pass(now, memory, &mut done).await {
+        match self.run_pass(now, memory, &mut done).await {
             Err(EarlyExit::Disk(error)) => return Err(error),
-            Err(EarlyExit::Damaged(base, position, reason)) => {
+            Err(EarlyExit::Corrupt(base, position, reason)) => {
                 let (log, path) = (self.name(), self.path(base));
-                if self.suspect(base) {
+                if self.mark_suspect(base) {
                     tracing::error!(%log, path = %path.display(), %position, reason, "stored data is damaged; compaction stops at this position");
                 }
-                done.found_damage = true;
+                done.found_corruption = true;
             }
-            Ok(()) | Err(EarlyExit::BrokenOff) => {}
+            Ok(()) | Err(EarlyExit::Interrupted) => {}
         }
         Ok(done)
     }
@@ -121,37 +121,37 @@ impl<D: Disk> Log<D> {
         self.shared
             .stop_requests
             .set(self.shared.stop_requests.get() + 1);
-        drop(self.shared.compaction.enter().await);
+        drop(self.shared.compaction_gate.enter().await);
     }
 
     /// Aborts any running compaction and blocks new ones while the result is held. Must be acquired
     /// before any other gate.
-    pub(super) async fn without_compaction(&self) -> Pass {
+    pub(super) async fn without_compaction(&self) -> GateGuard {
         let breaks_off = &self.shared.stop_requests;
         breaks_off.set(breaks_off.get() + 1);
-        let alone = self.shared.compaction.enter().await;
+        let guard = self.shared.compaction_gate.enter().await;
         breaks_off.set(breaks_off.get() - 1);
-        alone
+        guard
     }
 
     /// Returns when to check again whether compaction is due, if nothing else changes.
     pub(super) fn next_compaction_check(&self, state: &State<D>) -> Option<Timestamp> {
         let compacts = state.settings.cleanup_policy.compacts() && !state.is_tiered();
-        let facts = state.segments.iter().map(Segment::compaction_facts);
+        let facts = state.segments.iter().map(Segment::compaction_properties);
         let check = || next_check(facts, &state.settings, state.clock);
         compacts.then(check).flatten()
     }
 
     fn may_compact(&self, state: &State<D>) -> Result<(), EarlyExit> {
-        let is_wanted = self.shared.stop_requests.get() == 0
+        let is_enabled = self.shared.stop_requests.get() == 0
             && (!state.is_tiered() || is_planted(Planted::TieredCompactedLocally));
-        match is_wanted && state.latch.is_none() && state.truncating.is_none() {
+        match is_enabled && state.latch.is_none() && state.truncating.is_none() {
             true => Ok(()),
-            false => Err(EarlyExit::BrokenOff),
+            false => Err(EarlyExit::Interrupted),
         }
     }
 
-    async fn pass(
+    async fn run_pass(
         &self,
         now: Timestamp,
         memory: usize,
@@ -159,7 +159,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), EarlyExit> {
         let (scope, segments, now, delete_retention_ms) = {
             let mut state = self.shared.state.borrow_mut();
-            state.pass_to(now);
+            state.advance_clock(now);
             self.may_compact(&state)?;
             let now = state.clock;
             let Some(scope) = scope_of(&mut state, now) else {
@@ -170,12 +170,12 @@ impl<D: Disk> Log<D> {
             (scope, segments, now, state.settings.delete_retention_ms)
         };
         let aborted = Arc::new(self.aborted_in(&segments, done).await?);
-        let newest = self.find_newest(&scope, &segments, &aborted, memory);
+        let newest = self.build_key_map(&scope, &segments, &aborted, memory);
         let (newest, covered_to) = newest.await?;
         let covered = segments.partition_point(|segment| segment.base < covered_to);
         let sources = &segments[..covered];
-        let last = sources.last().ok_or(EarlyExit::BrokenOff)?;
-        let closing = self.closing_of(last).await?;
+        let last = sources.last().ok_or(EarlyExit::Interrupted)?;
+        let closing = self.read_closing_state(last).await?;
         let producers = producers::decode(&closing.producers).unwrap_or_default();
         let tombstones_from = self.shared.tombstones_from.get();
         let record_filter = RecordFilter {
@@ -185,13 +185,13 @@ impl<D: Disk> Log<D> {
             now,
             delete_retention_ms,
         };
-        let mut work = Work {
-            sieve: FrameProcessor::new(FrameCleaner {
+        let mut work = PassState {
+            cleaner: FrameProcessor::new(FrameCleaner {
                 record_filter,
                 filter: FrameFilter::default(),
                 seed: self.shared.id.checksum_seed(),
                 aborted: Arc::clone(&aborted),
-                unfinished: Unfinished::default(),
+                open_transactions: OpenTransactions::default(),
             }),
             covered_to,
             tombstones_from,
@@ -217,18 +217,18 @@ impl<D: Disk> Log<D> {
             Ok(aborted) => Ok(Aborted::new(aborted)),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(ReadError::Damaged { .. }) => {
-                done.found_damage = true;
-                Err(EarlyExit::BrokenOff)
+                done.found_corruption = true;
+                Err(EarlyExit::Interrupted)
             }
             Err(
                 ReadError::OutOfRange { .. } | ReadError::Evicted { .. } | ReadError::Remote(_),
-            ) => Err(EarlyExit::BrokenOff),
+            ) => Err(EarlyExit::Interrupted),
         }
     }
 
     /// Builds the key map for as much of the dirty part as fits in `memory` bytes. Returns it with
     /// the end offset of the covered range.
-    async fn find_newest(
+    async fn build_key_map(
         &self,
         scope: &Scope,
         segments: &[Segment],
@@ -242,8 +242,8 @@ impl<D: Disk> Log<D> {
             Arc::clone(aborted),
         ));
         'all: for segment in &segments[scope.clean..] {
-            let mut walk = self.walk(segment).await?;
-            while let Some(frame) = walk.next().await? {
+            let mut cursor = self.segment_cursor(segment).await?;
+            while let Some(frame) = cursor.next().await? {
                 if let Some(full_at) = self
                     .process_frame(&frame, &mut survey, KeyMapBuilder::note)
                     .await?
@@ -253,7 +253,7 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
-        let survey = survey.tool.expect("the processor was returned");
+        let survey = survey.processor.expect("the processor was returned");
         Ok((survey.newest, end))
     }
 
@@ -262,44 +262,54 @@ impl<D: Disk> Log<D> {
     pub(super) async fn process_frame<T: Send + 'static, R: Send + 'static>(
         &self,
         frame: &Frame<'_>,
-        with: &mut FrameProcessor<T>,
+        runner: &mut FrameProcessor<T>,
         work: fn(&mut T, &Frame<'_>) -> R,
     ) -> Result<R, EarlyExit> {
-        let mut tool = with.tool.take().expect("the processor was returned");
+        let mut processor = runner.processor.take().expect("the processor was returned");
         let is_compressed = frame.batch().compression() != Compression::None;
         let result = if is_compressed && frame.len() > MAX_INLINE_COMPRESSED_LEN {
             let (bytes, seed) = (frame.bytes().to_vec(), self.shared.id.checksum_seed());
-            let apart = self.shared.storage.disk.apart(move || {
+            let offloaded = self.shared.storage.disk.apart(move || {
                 let frame =
                     Frame::check_stored(&bytes, seed).expect("the data is a copy of a valid frame");
-                let result = work(&mut tool, &frame);
-                (tool, result)
+                let result = work(&mut processor, &frame);
+                (processor, result)
             });
-            let (tool, result) = apart.await;
-            with.tool = Some(tool);
+            let (processor, result) = offloaded.await;
+            runner.processor = Some(processor);
             result
         } else {
-            let result = work(&mut tool, frame);
-            with.tool = Some(tool);
+            let result = work(&mut processor, frame);
+            runner.processor = Some(processor);
             result
         };
-        with.worked += frame.len();
-        if is_compressed || with.worked >= BYTES_PER_STEP {
-            with.worked = 0;
+        runner.bytes_since_yield += frame.len();
+        if is_compressed || runner.bytes_since_yield >= BYTES_PER_STEP {
+            runner.bytes_since_yield = 0;
             yield_now().await;
             self.may_compact(&self.shared.state.borrow())?;
         }
         Ok(result)
     }
 
-    pub(super) async fn walk(&self, segment: &Segment) -> Result<Walk<D>, EarlyExit> {
-        let file = self.file_as(self.key_of(segment)).await?;
-        let file = file.ok_or(EarlyExit::BrokenOff)?;
-        Ok(Walk::new(file, self.shared.id.checksum_seed(), segment))
+    pub(super) async fn segment_cursor(
+        &self,
+        segment: &Segment,
+    ) -> Result<SegmentCursor<D>, EarlyExit> {
+        let file = self.open_version(self.key_of(segment)).await?;
+        let file = file.ok_or(EarlyExit::Interrupted)?;
+        Ok(SegmentCursor::new(
+            file,
+            self.shared.id.checksum_seed(),
+            segment,
+        ))
     }
 
     /// Reads the log's state at the end of a sealed segment from its footer.
-    pub(super) async fn closing_of(&self, segment: &Segment) -> Result<SegmentEndState, EarlyExit> {
+    pub(super) async fn read_closing_state(
+        &self,
+        segment: &Segment,
+    ) -> Result<SegmentEndState, EarlyExit> {
         let Stage::Sealed {
             footer_at,
             footer_len,
@@ -308,8 +318,8 @@ impl<D: Disk> Log<D> {
         else {
             panic!("only sealed segments are compacted");
         };
-        let file = self.file_as(self.key_of(segment)).await?;
-        let page = file.ok_or(EarlyExit::BrokenOff)?;
+        let file = self.open_version(self.key_of(segment)).await?;
+        let page = file.ok_or(EarlyExit::Interrupted)?;
         let page = page.read_at(footer_at.0, footer_len as usize).await?;
         let (seed, base) = (self.shared.id.checksum_seed(), segment.base);
         match Footer::decode(page.as_ref(), seed, base, segment.end) {
@@ -318,7 +328,7 @@ impl<D: Disk> Log<D> {
                 epochs: footer.epochs,
                 producers: footer.producers,
             }),
-            Err(error) => Err(EarlyExit::Damaged(
+            Err(error) => Err(EarlyExit::Corrupt(
                 base,
                 footer_at,
                 format!("footer: {error}"),
@@ -331,6 +341,6 @@ impl<D: Disk> Log<D> {
 /// records may still be aborted.
 fn scope_of<D: Disk>(state: &mut State<D>, now: Timestamp) -> Option<Scope> {
     let stable = state.stable_below(state.compact_below);
-    let facts = state.segments.iter().map(Segment::compaction_facts);
+    let facts = state.segments.iter().map(Segment::compaction_properties);
     scope(facts, &state.settings, state.log_start, stable, now)
 }

@@ -105,14 +105,14 @@ impl<D: Disk> Log<D> {
         {
             return None;
         }
-        let file = self.file_as(block.key.segment).await.ok()??;
+        let file = self.open_version(block.key.segment).await.ok()??;
         let (start, end) = (first.block_floor(), block.span.end);
         let frame_len = self.shared.cursors.borrow().frame_len(&block, from);
         // Ends at a frame boundary if the frames have equal sizes.
         let expected = frame_len.map_or(max_bytes / 2, |len| (max_bytes / len).max(1) * len);
         let expected_end = first.plus(expected.min(end.since(first)));
-        let mut scanner = Scanner::inside(self.shared.id.checksum_seed(), first, from);
-        let (mut bytes, mut runs, mut taken) = (Vec::new(), Vec::new(), 0);
+        let mut scanner = Scanner::starting_at(self.shared.id.checksum_seed(), first, from);
+        let (mut bytes, mut runs, mut loaded_bytes) = (Vec::new(), Vec::new(), 0);
 
         while scanner.position() < end {
             let at = scanner.position().since(start);
@@ -121,15 +121,16 @@ impl<D: Disk> Log<D> {
                 Step::Item(_, Item::Write(_)) => {}
                 Step::Item(_, Item::Frame(frame)) => {
                     append_frame(&mut runs, at, &frame);
-                    taken += frame.len;
+                    loaded_bytes += frame.len;
                 }
                 // Another read is worthwhile only to complete a frame that was largely read.
-                Step::Need(len)
-                    if taken > 0 && (taken + len > max_bytes || window.len() <= BLOCK_LEN) =>
+                Step::NeedBytes(len)
+                    if loaded_bytes > 0
+                        && (loaded_bytes + len > max_bytes || window.len() <= BLOCK_LEN) =>
                 {
                     break;
                 }
-                Step::Need(len) => {
+                Step::NeedBytes(len) => {
                     // Includes the headers of the next write and frame.
                     let needed_end = scanner.position().plus(len).max(expected_end);
                     let needed_end = needed_end.plus(2 * FRAME_HEADER_LEN).min(end);
@@ -144,8 +145,8 @@ impl<D: Disk> Log<D> {
                 Step::Stop(_) => return None,
             }
         }
-        storage.cache.count_read(taken);
-        (taken > 0 && self.is_current(block.key.segment)).then(|| Stretch {
+        storage.cache.count_read(loaded_bytes);
+        (loaded_bytes > 0 && self.is_current(block.key.segment)).then(|| Stretch {
             key: block.key,
             page: storage.page_of(&bytes),
             runs,

@@ -11,7 +11,7 @@ use super::rebuild::{ReplicaSource, Unavailable};
 use super::recover::RepairPlan;
 use crate::disk::Disk;
 use crate::layout::segment_base;
-use crate::lost_file::Lost;
+use crate::lost_file::LostRange;
 use crate::producers::ProducerSnapshot;
 use crate::start_file::{DeletedSegmentsState, StartFile, StoredTier};
 use crate::{ChangeError, Latch};
@@ -28,7 +28,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the skipped ranges that extend above the log start offset, in offset order.
     #[must_use]
-    pub fn lost(&self) -> Vec<Lost> {
+    pub fn lost(&self) -> Vec<LostRange> {
         let state = self.shared.state.borrow();
         let lost = state.lost.iter();
         lost.filter(|lost| lost.to > state.log_start)
@@ -38,7 +38,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the skipped range that contains `offset`.
     #[must_use]
-    pub fn lost_at(&self, offset: Offset) -> Option<Lost> {
+    pub fn lost_range_at(&self, offset: Offset) -> Option<LostRange> {
         let state = self.shared.state.borrow();
         let mut lost = state.lost.iter();
         lost.find(|lost| (lost.from..lost.to).contains(&offset))
@@ -52,7 +52,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ChangeError`] if the log is read-only after an I/O error, or if the disk failed, which
     /// latches the log. On a full disk, or with an unreadable block, nothing is changed.
-    pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<Lost>, ChangeError> {
+    pub async fn skip_damage(&self, suspects: &[Offset]) -> Result<Vec<LostRange>, ChangeError> {
         self.skip_unavailable(suspects, None).await
     }
 
@@ -64,18 +64,18 @@ impl<D: Disk> Log<D> {
         &self,
         suspects: &[Offset],
         source: Option<&dyn ReplicaSource>,
-    ) -> Result<Vec<Lost>, ChangeError> {
+    ) -> Result<Vec<LostRange>, ChangeError> {
         self.check_readable().await?;
         let draining = DrainRequest::new(self);
         // Otherwise, damage to the last write would look like a torn write. A latched log is
         // reported below.
         let _ = self.confirm_last_write().await;
-        let _alone = (
+        let _guards = (
             self.without_compaction().await,
-            self.shared.device.enter().await,
+            self.shared.device_gate.enter().await,
             self.shared.changes.enter().await,
         );
-        let known = self.lost();
+        let previously_lost = self.lost();
         let suspects = {
             let state = self.shared.state.borrow();
             let mut all = state.suspects.clone();
@@ -88,7 +88,7 @@ impl<D: Disk> Log<D> {
         };
         self.begin_repair(|end| end).await?;
         drop(draining);
-        let unprepared = self.shared.ahead.enter().await;
+        let prealloc_guard = self.shared.ahead.enter().await;
         if let Some(source) = source {
             let mut copied = BTreeMap::new();
             let rebuilt = self
@@ -98,7 +98,7 @@ impl<D: Disk> Log<D> {
                 if !copied.is_empty() {
                     self.fail(&error.to_string());
                 }
-                self.end_truncating();
+                self.end_truncation();
                 return Err(error.into());
             }
         }
@@ -108,7 +108,7 @@ impl<D: Disk> Log<D> {
         };
         let known_end = self.durable_end();
         let mut result = self.rerun_recovery(Some(repair_plan)).await;
-        drop(unprepared);
+        drop(prealloc_guard);
         if result.is_ok() && !self.is_latched() && self.accepted_end() < known_end {
             // To recovery, an active segment that was cut short looks like a torn write.
             let end = self.accepted_end();
@@ -128,7 +128,7 @@ impl<D: Disk> Log<D> {
         }
         self.end_repair(result)?;
         let mut lost = self.lost();
-        lost.retain(|lost| !known.contains(lost));
+        lost.retain(|lost| !previously_lost.contains(lost));
         Ok(lost)
     }
 
@@ -144,9 +144,9 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Same as [`Log::skip_damage`].
     pub async fn cut_damage(&self) -> Result<(), ChangeError> {
-        let _alone = (
+        let _guards = (
             self.without_compaction().await,
-            self.shared.device.enter().await,
+            self.shared.device_gate.enter().await,
             self.shared.changes.enter().await,
         );
         let Some(to) = self.first_damaged_segment() else {
@@ -157,7 +157,7 @@ impl<D: Disk> Log<D> {
             true => None,
             false => self.producers_before(to).await.ok().flatten(),
         };
-        let snapshot = ProducerSnapshot::of(to, &producers.unwrap_or_default());
+        let snapshot = ProducerSnapshot::from_producers(to, &producers.unwrap_or_default());
         let mut deleted = DeletedSegmentsState::from(snapshot);
         if to > self.log_start() {
             deleted.epochs = self.leader_epochs();
@@ -194,7 +194,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Marks a segment as damaged. Returns whether it was not marked before.
-    pub(super) fn suspect(&self, base: Offset) -> bool {
+    pub(super) fn mark_suspect(&self, base: Offset) -> bool {
         let mut state = self.shared.state.borrow_mut();
         let is_new = state.segment(base).is_some() && !state.suspects.contains(&base);
         if is_new {
@@ -234,21 +234,22 @@ impl<D: Disk> Log<D> {
         if self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await.inspect_err(|error| {
                 self.on_error(error);
-                self.end_truncating();
+                self.end_truncation();
             })?;
         }
         Ok(())
     }
 
     fn end_repair(&self, done: Result<(), crate::disk::DiskError>) -> Result<(), ChangeError> {
-        self.end_truncating();
+        self.end_truncation();
         done.inspect_err(|error| {
             if !error.is_full() {
                 self.fail(&error.to_string());
             }
         })?;
         // Damage that could not be repaired keeps the log latched.
-        self.latched().map_or(Ok(()), |latch| Err(latch.into()))
+        self.latch_reason()
+            .map_or(Ok(()), |latch| Err(latch.into()))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** the local start is durable before a segment is removed, even on a full disk.
 
-use super::maintain::Round;
+use super::maintain::MaintenanceScope;
 use super::{Log, Maintained};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
 use crate::planted::{Planted, is_planted};
@@ -47,26 +47,26 @@ impl<D: Disk> Storage<D> {
 impl<D: Disk> Log<D> {
     /// Like [`Log::maintain`], and evicts all uploaded segments regardless of `local.retention.*`.
     pub async fn evict_uploaded(&self, now: Timestamp) -> Maintained {
-        self.maintain_with(now, Round::Eviction).await
+        self.maintain_with(now, MaintenanceScope::Eviction).await
     }
 
     /// Makes the last [`Log::hold_evictions`] durable without waiting for maintenance.
     ///
     /// # Errors
     /// [`ChangeError`] if the log is read-only or the disk failed.
-    pub async fn store_hold(&self) -> Result<(), ChangeError> {
-        let _alone = self.shared.changes.enter().await;
+    pub async fn persist_eviction_hold(&self) -> Result<(), ChangeError> {
+        let _guard = self.shared.changes.enter().await;
         self.is_read_only()?;
         self.shared
             .storage
-            .raise_layout(self.holds_evictions())
+            .upgrade_layout(self.holds_evictions())
             .await?;
         self.advance_starts(self.log_start(), 0).await?;
         Ok(())
     }
 
     /// Returns the segments that a round evicts.
-    pub(super) fn evictable(&self, round: Round) -> Expired {
+    pub(super) fn evictable(&self, round: MaintenanceScope) -> Expired {
         let end = self.evictable_end();
         let state = self.shared.state.borrow();
         let (keep_ms, keep_bytes) = (
@@ -74,7 +74,7 @@ impl<D: Disk> Log<D> {
             state.settings.local_retention_limit_bytes(),
         );
         let mut bytes_left: u64 = state.segments.iter().map(Segment::bytes).sum();
-        let mut found = Expired::default();
+        let mut expired = Expired::default();
         for segment in state.segments.iter().take_while(|it| it.base < end) {
             bytes_left -= segment.bytes();
             let is_due = retention::is_older(
@@ -83,23 +83,23 @@ impl<D: Disk> Log<D> {
                 keep_ms,
             ) || keep_bytes.is_some_and(|keep| bytes_left >= keep);
             if !segment.is_sealed() {
-                found.seal_last = match round {
-                    Round::Due => false,
-                    Round::Retention => is_due,
-                    Round::Eviction => is_due || segment.bytes() >= SEAL_EARLY_BYTES,
+                expired.seal_last = match round {
+                    MaintenanceScope::Due => false,
+                    MaintenanceScope::Retention => is_due,
+                    MaintenanceScope::Eviction => is_due || segment.bytes() >= SEAL_EARLY_BYTES,
                 };
                 break;
             }
             let is_stale = segment.end <= state.tiering.head.compacted_to.max(state.local_start());
             // An early eviction is completed by the round that follows its confirmation.
-            let is_early = round == Round::Eviction
-                || round == Round::Due && segment.end <= state.tiering.due_end;
+            let is_early = round == MaintenanceScope::Eviction
+                || round == MaintenanceScope::Due && segment.end <= state.tiering.due_end;
             if segment.end > end || !(is_due || is_stale || is_early) {
                 break;
             }
-            found.segments += 1;
+            expired.segments += 1;
         }
-        found
+        expired
     }
 
     /// Returns when the oldest segment reaches `local.retention.ms`, if it is uploaded.
@@ -119,46 +119,49 @@ impl<D: Disk> Log<D> {
     }
 
     /// Stores the latest head and evicts segments. A failure is retried later.
-    pub(super) async fn maintain_tiers(&self, round: Round, done: &mut Maintained) {
+    pub(super) async fn maintain_tiers(&self, round: MaintenanceScope, done: &mut Maintained) {
         {
             let mut state = self.shared.state.borrow_mut();
-            if state.removes_later() {
+            if state.is_removal_postponed() {
                 return;
             }
             state.tiering.is_changed = false;
             // The file is created before the first upload, so that a full disk can overwrite it.
-            let is_wanted = state.tiering.head.serial > 0
+            let is_tiering_active = state.tiering.head.serial > 0
                 || state.settings.tiers() && !state.segments.is_empty();
-            if !is_wanted {
+            if !is_tiering_active {
                 return;
             }
         }
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         if self.is_read_only().is_err() {
             return;
         }
-        let start = self.tier().start.min(self.kept_from());
+        let start = self.tier().start.min(self.retained_from());
         let start = start.min(self.in_log_end()).max(self.log_start());
-        let below = {
+        let expired_count = {
             let state = self.shared.state.borrow();
-            let facts = state.segments.iter().map(Segment::facts);
-            retention::below_start(facts, start, state.keep_from)
+            let facts = state.segments.iter().map(Segment::retention_properties);
+            retention::below_start(facts, start, state.retain_from)
         };
         let (count, local_start) = self.take_confirmed(round);
-        match self.evict(start, local_start, count.max(below)).await {
+        match self
+            .evict(start, local_start, count.max(expired_count))
+            .await
+        {
             Ok(evicted) => done.evicted = evicted,
             Err(error) => {
                 tracing::warn!(log = %self.name(), %error, "could not evict uploaded segments");
                 let mut state = self.shared.state.borrow_mut();
                 state.tiering.is_changed = true;
-                state.remove_later();
+                state.postpone_removal();
             }
         }
     }
 
     /// Uses up the confirmation. Returns how many evictable segments it covers, and the offset below
     /// which the compacted objects replace the local records.
-    fn take_confirmed(&self, round: Round) -> (usize, Offset) {
+    fn take_confirmed(&self, round: MaintenanceScope) -> (usize, Offset) {
         let due = self.evictable(round).segments;
         let stale = self.stale_end();
         let state = &mut *self.shared.state.borrow_mut();
@@ -246,7 +249,7 @@ impl<D: Disk> Log<D> {
         let stored = self.shared.state.borrow().tiering.stored;
         let is_stored = stored.is_some();
         if let Some(tier) = file.tier.as_mut().filter(|it| it.is_held)
-            && let Err(error) = storage.raise_layout(true).await
+            && let Err(error) = storage.upgrade_layout(true).await
         {
             // Retention must still free a full disk. A later maintenance stores the hold.
             tracing::warn!(log = %self.name(), %error, "could not record that eviction is suspended");

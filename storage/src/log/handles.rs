@@ -35,22 +35,25 @@ impl<D: Disk> Log<D> {
 
     /// Opens a segment's file. The caller must hold the gate that prevents the segment from being
     /// replaced or removed.
-    pub(super) async fn file(&self, base: Offset, how: Use) -> Result<Rc<D::File>, DiskError> {
+    pub(super) async fn file(&self, base: Offset, access: Use) -> Result<Rc<D::File>, DiskError> {
         let (storage, key) = (&self.shared.storage, self.key(base));
         // Formatting the path costs much more than the lookup.
-        if let Some(file) = storage.files.find(key, how) {
+        if let Some(file) = storage.files.find(key, access) {
             return Ok(file);
         }
         storage
             .files
-            .open(&storage.disk, key, how, &self.path(base))
+            .open(&storage.disk, key, access, &self.path(base))
             .await
     }
 
     /// Opens the segment version identified by `key` for reading. Returns `None` if it has been
     /// removed or replaced, in which case the reader's metadata is stale. Readers that already have
     /// the file open can continue.
-    pub(super) async fn file_as(&self, key: SegmentKey) -> Result<Option<Rc<D::File>>, DiskError> {
+    pub(super) async fn open_version(
+        &self,
+        key: SegmentKey,
+    ) -> Result<Option<Rc<D::File>>, DiskError> {
         let storage = &self.shared.storage;
         if let Some(file) = storage.files.find(key, Use::Read) {
             return Ok(Some(file));
@@ -76,7 +79,7 @@ impl<D: Disk> Log<D> {
             }
             return opened.map(Some);
         }
-        storage.files.close_use(key, Use::Read);
+        storage.files.close_handle(key, Use::Read);
         Ok(None)
     }
 

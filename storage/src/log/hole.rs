@@ -18,23 +18,23 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`]; the operation can be repeated the next time the log is opened with the
     /// journal.
-    pub(crate) async fn keep_hole(&self) -> Result<bool, DiskError> {
-        let _alone = self.shared.device.enter().await;
+    pub(crate) async fn preserve_gap(&self) -> Result<bool, DiskError> {
+        let _guard = self.shared.device_gate.enter().await;
         let latch = {
             let mut state = self.shared.state.borrow_mut();
-            if !state.has_hole {
+            if !state.has_gap {
                 return Ok(false);
             }
             state.latch.take()
         };
-        let written = self.write_behind_hole().await;
+        let written = self.write_after_gap().await;
         self.shared.state.borrow_mut().latch = latch;
         written.map(|()| true)
     }
 
-    async fn write_behind_hole(&self) -> Result<(), DiskError> {
+    async fn write_after_gap(&self) -> Result<(), DiskError> {
         self.write_all().await?;
-        let bytes = self.behind_hole().await?;
+        let bytes = self.encode_after_gap().await?;
         let position = self.shared.state.borrow().appender.written().clone();
         let has_file = {
             let state = self.shared.state.borrow();
@@ -59,7 +59,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Builds the block-aligned bytes to write after the log's end.
-    async fn behind_hole(&self) -> Result<Vec<u8>, DiskError> {
+    async fn encode_after_gap(&self) -> Result<Vec<u8>, DiskError> {
         let (seed, header_state, mut next) = {
             let state = self.shared.state.borrow();
             (
@@ -71,14 +71,14 @@ impl<D: Disk> Log<D> {
         let journal = self.shared.storage.journal();
         let journal = journal.expect("a hole implies that the log has a journal");
         let mut bytes: Vec<u8> = Vec::new();
-        for found in journal.runs_of(self.shared.id, self.generation()) {
-            let (page, range) = journal.read(&found.frames).await?;
-            let whole = Run {
+        for located_run in journal.runs_of(self.shared.id, self.generation()) {
+            let (page, range) = journal.read(&located_run.frames).await?;
+            let full_run = Run {
                 range,
-                base: found.run.base,
-                next: found.run.next,
+                base: located_run.run.base,
+                next: located_run.run.next,
             };
-            let part = whole.part(page.as_ref(), next, Offset(u64::MAX), usize::MAX, true);
+            let part = full_run.slice(page.as_ref(), next, Offset(u64::MAX), usize::MAX, true);
             let Some(part) = part else { continue };
             if part.base > next {
                 // Leave space for the filler that will skip the gap.

@@ -17,7 +17,7 @@ use crate::filler;
 use crate::frames::{self, Run};
 use crate::journal::{JournalRun, LogProgress};
 use crate::layout::segment_name;
-use crate::lost_file::Lost;
+use crate::lost_file::LostRange;
 use crate::planted::{Planted, is_planted};
 use crate::replica_run::{ReplicaError, ReplicaRun};
 use crate::start_file::StartFile;
@@ -39,7 +39,7 @@ impl<D: Disk> Log<D> {
     /// [`ChangeError`] if the log is read-only or the disk failed. The log continues without the
     /// journal.
     pub async fn use_journal(&self) -> Result<(), ChangeError> {
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         self.is_read_only()?;
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
@@ -107,14 +107,14 @@ impl<D: Disk> Log<D> {
         };
         let is_flying = {
             let state = self.shared.state.borrow();
-            state.appender.given() > state.appender.durable()
+            state.appender.journaled() > state.appender.durable()
         };
-        self.has_volatile() && (self.shared.waits.get() || is_flying && !has_failed())
+        self.has_volatile() && (self.shared.is_queued.get() || is_flying && !has_failed())
     }
 
     /// Sets whether the log is in the journal's queue, and returns the previous value.
-    pub(crate) fn set_queued(&self, waits: bool) -> bool {
-        self.shared.waits.replace(waits)
+    pub(crate) fn set_queued(&self, is_queued: bool) -> bool {
+        self.shared.is_queued.replace(is_queued)
     }
 
     /// See [`Log::stream_writes`].
@@ -170,7 +170,7 @@ impl<D: Disk> Log<D> {
     /// Followers may fetch the frames from now on, because the write cannot run out of space and,
     /// if it fails, they are written to the log unchanged. `memory` is the run's share of the
     /// page's memory.
-    pub(crate) fn journaling(
+    pub(crate) fn on_run_submitted(
         &self,
         run: &JournalRun,
         page: &D::Page,
@@ -178,8 +178,8 @@ impl<D: Disk> Log<D> {
         memory: usize,
     ) {
         let (base, next) = (run.base, run.next);
-        self.show(page, memory, Run { range, base, next });
-        self.begins_surely(run.next);
+        self.add_to_tail_cache(page, memory, Run { range, base, next });
+        self.begin_reserved_write(run.next);
     }
 
     /// Notifies the log that a run is durable.
@@ -196,17 +196,17 @@ impl<D: Disk> Log<D> {
     }
 
     /// Replays the journal's records that are not in the log's own files. If records are missing
-    /// before them, the log is latched or, with `skips`, records them as lost and continues.
+    /// before them, the log is latched or, with `should_skip_gaps`, records them as lost and continues.
     /// Nothing else is written.
     ///
     /// # Errors
     /// [`DiskError`] if the journal cannot be read.
-    pub(super) async fn replay(&self, skips: bool) -> Result<(), DiskError> {
+    pub(super) async fn replay(&self, should_skip_gaps: bool) -> Result<(), DiskError> {
         let Some(journal) = self.shared.storage.journal() else {
             return Ok(());
         };
         let (id, generation) = (self.shared.id, self.generation());
-        let _reading = journal.reading(id).await;
+        let _reading = journal.lock_for_read(id).await;
         let has_lost_generation = self.shared.state.borrow().has_lost_generation;
         if has_lost_generation && !self.is_latched() && journal.has(id) {
             // Without the generation, it is unknown whether the runs continue the log. Leave them
@@ -218,8 +218,8 @@ impl<D: Disk> Log<D> {
             );
             return Ok(());
         }
-        for found in journal.runs_of(id, generation) {
-            let (run, end) = (found.run, self.accepted_end());
+        for located_run in journal.runs_of(id, generation) {
+            let (run, end) = (located_run.run, self.accepted_end());
             if self.is_latched() {
                 break;
             }
@@ -231,31 +231,31 @@ impl<D: Disk> Log<D> {
                 if is_planted(Planted::JournalHolesPassed) {
                     continue;
                 }
-                if !skips {
+                if !should_skip_gaps {
                     self.misses(end, "records are missing before those in the journal");
-                    self.shared.state.borrow_mut().has_hole = true;
+                    self.shared.state.borrow_mut().has_gap = true;
                     break;
                 }
                 self.skip_to(run.base).await?;
             }
             let end = self.accepted_end();
-            let (page, range) = journal.read(&found.frames).await?;
+            let (page, range) = journal.read(&located_run.frames).await?;
             let replayed = {
                 let mut state = self.shared.state.borrow_mut();
                 state.replay(&run, &page.as_ref()[range.clone()])
             };
-            let reached = self.accepted_end();
-            let whole = Run {
+            let log_end = self.accepted_end();
+            let full_run = Run {
                 range,
                 base: run.base,
                 next: run.next,
             };
-            let part = whole.part(page.as_ref(), end, reached, usize::MAX, true);
-            if let Some(part) = part.filter(|_| reached > end) {
-                self.show(&page, self.shared.storage.disk.memory_of(&page), part);
+            let part = full_run.slice(page.as_ref(), end, log_end, usize::MAX, true);
+            if let Some(part) = part.filter(|_| log_end > end) {
+                self.add_to_tail_cache(&page, self.shared.storage.disk.memory_of(&page), part);
             }
             if let Err(error) = replayed {
-                self.misses(reached, &error.to_string());
+                self.misses(log_end, &error.to_string());
             }
         }
         let mut state = self.shared.state.borrow_mut();
@@ -309,7 +309,7 @@ impl<D: Disk> Log<D> {
         let was_open = journal.was_opened(self.shared.id);
         self.replay(false).await?;
         if was_open && self.generation() != 0 && !self.is_latched() {
-            let _alone = self.shared.device.enter().await;
+            let _guard = self.shared.device_gate.enter().await;
             self.begin_next_generation().await?;
         }
         Ok(())
@@ -325,8 +325,8 @@ impl<D: Disk> Log<D> {
         let from = position.offset;
         let skipped = self.shared.state.borrow().clock;
         // Drop any entry left by a skip that a crash interrupted.
-        lost.retain(|known| known.to <= from || to <= known.from);
-        lost.push(Lost {
+        lost.retain(|existing| existing.to <= from || to <= existing.from);
+        lost.push(LostRange {
             from,
             to,
             segment: position.segment,
@@ -339,18 +339,19 @@ impl<D: Disk> Log<D> {
             let mut state = self.shared.state.borrow_mut();
             state.lost = lost;
             let epoch = state.epochs.latest().unwrap_or_default();
-            let filler = filler::over(from..to, epoch, skipped, seed);
-            for frame in frames::each(&filler) {
-                let taken = state.accept_replica(frame.len(), |room| room.copy_from_slice(frame));
+            let filler = filler::covering_frames(from..to, epoch, skipped, seed);
+            for frame in frames::iter_frames(&filler) {
+                let accepted =
+                    state.accept_replica(frame.len(), |buffer| buffer.copy_from_slice(frame));
                 state.appender.unstage();
-                taken.expect("the frame was just built for this position");
+                accepted.expect("the frame was just built for this position");
             }
             filler
         };
         let (base, next, range) = (from, to, 0..filler.len());
         let page = self.shared.storage.page_of(&filler);
         let memory = self.shared.storage.disk.memory_of(&page);
-        self.show(&page, memory, Run { range, base, next });
+        self.add_to_tail_cache(&page, memory, Run { range, base, next });
         Ok(())
     }
 
@@ -367,7 +368,7 @@ impl<D: Disk> Log<D> {
         if !self.is_latched() && self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await?;
         }
-        let Some(latch) = self.latched() else {
+        let Some(latch) = self.latch_reason() else {
             return Ok(());
         };
         let kind = match latch {
@@ -382,7 +383,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Adds frames that are not in the log's files to the tail cache, unless it already has them.
-    fn show(&self, page: &D::Page, memory: usize, frames: Run) {
+    fn add_to_tail_cache(&self, page: &D::Page, memory: usize, frames: Run) {
         let storage = &self.shared.storage;
         let end = self.shared.tail.borrow().end();
         if let Some(frames) = frames.behind(page.as_ref(), end) {
@@ -408,13 +409,13 @@ impl<D: Disk> Log<D> {
 impl<D: Disk> State<D> {
     /// Whether the log has frames that the journal can take.
     fn may_use_journal(&self) -> bool {
-        let is_alone = !self.settings.write_caching && !self.writes_in_bulk;
+        let syncs_each_write = !self.settings.write_caching && !self.writes_in_bulk;
         // A failed write may have left data after the written end, which recovery would use in
         // preference to the journal.
-        let is_sound = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
+        let is_healthy = self.latch.is_none() && !self.needs_repair && self.truncating.is_none();
         let is_member =
             self.mark.is_some() && self.generation != 0 && self.writes == Writes::Running;
-        is_member && is_alone && is_sound && self.appender.has_frames_to_journal()
+        is_member && syncs_each_write && is_healthy && self.appender.has_frames_to_journal()
     }
 
     /// Records that everything below `end` is durable in the journal.
@@ -428,23 +429,23 @@ impl<D: Disk> State<D> {
     fn replay(&mut self, run: &JournalRun, bytes: &[u8]) -> Result<(), ReplicaError> {
         let end = self.appender.accepted().offset;
         let checked = ReplicaRun::check(run.log, vec![Bytes::copy_from_slice(bytes)])?;
-        let whole = Run {
+        let full_run = Run {
             range: 0..bytes.len(),
             base: checked.base(),
             next: checked.end(),
         };
-        let part = whole.part(bytes, end, Offset(u64::MAX), usize::MAX, true);
+        let part = full_run.slice(bytes, end, Offset(u64::MAX), usize::MAX, true);
         let frames = part.map_or(&[][..], |part| &bytes[part.range]);
-        for frame in frames::each(frames) {
+        for frame in frames::iter_frames(frames) {
             Frame::check_stored(frame, self.seed)?;
         }
-        let taken = frames::each(frames).try_for_each(|frame| {
-            let taken = self.accept_replica(frame.len(), |room| room.copy_from_slice(frame));
+        let accepted = frames::iter_frames(frames).try_for_each(|frame| {
+            let accepted = self.accept_replica(frame.len(), |buffer| buffer.copy_from_slice(frame));
             self.appender.unstage();
-            taken
+            accepted
         });
         self.appender.replayed();
         self.journaled(self.appender.accepted().offset);
-        taken
+        accepted
     }
 }

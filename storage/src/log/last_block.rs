@@ -19,7 +19,7 @@ use millrace_model::{Offset, Timestamp};
 use std::time::Duration;
 
 /// Frames are recent during this fraction of `flush.ms`. The next flush is earlier by their age.
-const RECENT_PART: u64 = 10;
+const RECENT_DIVISOR: u64 = 10;
 
 /// Whether a write must include its last block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl<D: Disk> State<D> {
             self.settings.write_caching
                 && Duration::from_millis(flush_ms) <= MAX_WRITE_DELAY
                 && self.unsynced_since.is_some_and(|it| self.is_nearly_due(it))
-                && self.age_ms(frame.accepted) < flush_ms / RECENT_PART
+                && self.age_ms(frame.accepted) < flush_ms / RECENT_DIVISOR
                 && (write.base..write.next).contains(&frame.base)
                 && frame.base >= self.appender.next_to_journal()
                 && write.end.in_block() > 0

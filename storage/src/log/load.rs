@@ -54,7 +54,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn block_range(&self, offset: Offset) -> Option<BlockRange> {
         let state = self.shared.state.borrow();
         let segment = state.segment_of(offset)?;
-        let data_end = written_part(&state, segment);
+        let data_end = written_data_end(&state, segment);
         let span = segment.index.as_ref()?.block_of(offset, data_end)?;
         let key = BlockKey {
             segment: self.key_of(segment),
@@ -80,7 +80,7 @@ impl<D: Disk> Log<D> {
         };
         let limit = storage.limits.read_cache_bytes / STRETCHES_IN_CACHE;
         let limit = bytes.min(STRETCH_LEN).min(limit);
-        let data_end = written_part(&state, segment);
+        let data_end = written_data_end(&state, segment);
         while let Some(next) = index.block(block_range.end(), data_end) {
             let key = BlockKey {
                 number: next.number,
@@ -120,7 +120,7 @@ impl<D: Disk> Log<D> {
         loop {
             self.ensure_index(offset).await?;
             let Some(block) = self.block_range(offset) else {
-                return Err(self.gone(offset));
+                return Err(self.removed_error(offset));
             };
             let cache = &self.shared.storage.cache;
             if let Some(stretch) = cache.find(block.key, block.span.end) {
@@ -136,14 +136,16 @@ impl<D: Disk> Log<D> {
                         loaded => loaded,
                     };
                     let stretch = match loaded {
-                        Err(_) if self.local_start() > offset => return Err(self.gone(offset)),
+                        Err(_) if self.local_start() > offset => {
+                            return Err(self.removed_error(offset));
+                        }
                         loaded => loaded?,
                     };
                     // The segment was replaced in the meantime, so its blocks have moved.
                     let Some(stretch) = stretch.map(Rc::new) else {
                         continue;
                     };
-                    loading.done(Rc::clone(&stretch));
+                    loading.complete(Rc::clone(&stretch));
                     return Ok(stretch);
                 }
             }
@@ -151,7 +153,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the error for an `offset` that truncation or retention has removed.
-    fn gone(&self, offset: Offset) -> ReadError {
+    fn removed_error(&self, offset: Offset) -> ReadError {
         let state = self.shared.state.borrow();
         let (start, end) = (state.log_start, state.ack_end());
         ReadError::OutOfRange { offset, start, end }
@@ -165,7 +167,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<Option<Stretch<D>>, ReadError> {
         let (base, span) = (block_range.key.segment.base, block_range.span);
         let at = span.start.block_floor();
-        let Some(file) = self.file_as(block_range.key.segment).await? else {
+        let Some(file) = self.open_version(block_range.key.segment).await? else {
             return Ok(None);
         };
         let PartialRead { page, error } = self
@@ -178,11 +180,11 @@ impl<D: Disk> Log<D> {
             return Ok(None);
         }
         let runs = runs.map_err(|(position, stop)| match &error {
-            Some(error) => self.damaged(base, position, error),
-            None => self.damaged(base, position, &stop),
+            Some(error) => self.damage_error(base, position, error),
+            None => self.damage_error(base, position, &stop),
         })?;
         let next = runs.last().map_or(span.base, |it| it.next);
-        let rest = Scanner::inside(self.shared.id.checksum_seed(), span.end, next);
+        let rest = Scanner::starting_at(self.shared.id.checksum_seed(), span.end, next);
         let next_frame_len = rest.next_frame_len(page.as_ref(), at);
         Ok(Some(Stretch {
             key: block_range.key,
@@ -199,10 +201,10 @@ impl<D: Disk> Log<D> {
 
     /// Reads the frame that starts at `from` from a block that is damaged elsewhere. The result is
     /// not cached.
-    pub(super) async fn load_beside_damage(&self, from: Offset) -> Option<(D::Page, Run)> {
+    pub(super) async fn load_from_damaged_block(&self, from: Offset) -> Option<(D::Page, Run)> {
         let BlockRange { key, span, .. } = self.block_range(from)?;
         let at = span.start.block_floor();
-        let file = self.file_as(key.segment).await.ok()??;
+        let file = self.open_version(key.segment).await.ok()??;
         let len = span.end.block_ceil().since(at);
         let page = self
             .shared
@@ -214,7 +216,7 @@ impl<D: Disk> Log<D> {
         let bytes = page.as_ref().get(..span.end.since(at))?;
         let seed = self.shared.id.checksum_seed();
         let frame_at = |start: usize| {
-            let mut scanner = Scanner::inside(seed, at.plus(start), from);
+            let mut scanner = Scanner::starting_at(seed, at.plus(start), from);
             match scanner.step(&bytes[start..], true) {
                 Step::Item(_, Item::Frame(frame)) if frame.base == from => Some(Run {
                     range: start..start + frame.len,
@@ -244,7 +246,8 @@ impl<D: Disk> Log<D> {
         at: Position,
         span: BlockSpan,
     ) -> Result<Vec<Run>, (Position, Stop)> {
-        let mut scanner = Scanner::inside(self.shared.id.checksum_seed(), span.start, span.base);
+        let mut scanner =
+            Scanner::starting_at(self.shared.id.checksum_seed(), span.start, span.base);
         let bytes = bytes
             .get(..span.end.since(at))
             .ok_or((span.end, Stop::EndOfFile))?;
@@ -254,17 +257,17 @@ impl<D: Disk> Log<D> {
             match scanner.step(&bytes[from..], true) {
                 Step::Item(_, Item::Write(_)) => {}
                 Step::Item(_, Item::Frame(frame)) => append_frame(&mut runs, from, &frame),
-                Step::Need(_) => return Err((scanner.position(), Stop::EndOfFile)),
+                Step::NeedBytes(_) => return Err((scanner.position(), Stop::EndOfFile)),
                 Step::Stop(stop) => return Err((scanner.position(), stop)),
             }
         }
         Ok(runs)
     }
 
-    fn damaged(&self, base: Offset, position: Position, stop: &dyn Display) -> ReadError {
+    fn damage_error(&self, base: Offset, position: Position, stop: &dyn Display) -> ReadError {
         let (log, path) = (self.name(), self.path(base));
         // Log only once, because every read of this data fails here.
-        if self.suspect(base) {
+        if self.mark_suspect(base) {
             tracing::error!(%log, path = %path.display(), %position, %stop, "stored data is damaged");
         }
         ReadError::Damaged {
@@ -276,7 +279,7 @@ impl<D: Disk> Log<D> {
 
     /// Loads the index of the segment that contains `offset`.
     pub(super) async fn ensure_index(&self, offset: Offset) -> Result<(), ReadError> {
-        while let Some(segment) = self.without_index(offset) {
+        while let Some(segment) = self.unindexed_segment(offset) {
             let index = self.read_index(&segment).await?;
             // If the segment was replaced in the meantime, this index is stale.
             if self.is_current(self.key_of(&segment))
@@ -289,7 +292,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the segment that contains `offset` if its index is not loaded.
-    fn without_index(&self, offset: Offset) -> Option<Segment> {
+    fn unindexed_segment(&self, offset: Offset) -> Option<Segment> {
         let state = self.shared.state.borrow();
         let segment = state.segment_of(offset)?;
         (segment.is_sealed() && segment.index.is_none()).then(|| segment.clone())
@@ -305,7 +308,7 @@ impl<D: Disk> Log<D> {
         else {
             panic!("an unsealed segment has its index in memory");
         };
-        let Some(file) = self.file_as(self.key_of(segment)).await? else {
+        let Some(file) = self.open_version(self.key_of(segment)).await? else {
             return Ok(None);
         };
         let PartialRead { page, error } = self
@@ -314,7 +317,7 @@ impl<D: Disk> Log<D> {
             .read_partial(&file, footer_at.0, footer_len as usize)
             .await?;
         if error.is_some() {
-            self.suspect(segment.base);
+            self.mark_suspect(segment.base);
         }
         let seed = self.shared.id.checksum_seed();
         match Footer::decode(page.as_ref(), seed, segment.base, segment.end) {
@@ -341,10 +344,10 @@ impl<D: Disk> Log<D> {
             .shared
             .storage
             .scan_readable(file, seed, base, Some(end), |at, item| match item {
-                Item::Write(_) => index.boundary(at, next),
+                Item::Write(_) => index.record_boundary(at, next),
                 Item::Frame(frame) => {
-                    index.boundary(at, frame.base);
-                    index.cover(frame.max_timestamp);
+                    index.record_boundary(at, frame.base);
+                    index.record_timestamp(frame.max_timestamp);
                     next = frame.next;
                     has_markers |= frame.marker.is_some();
                 }
@@ -352,7 +355,7 @@ impl<D: Disk> Log<D> {
             .await?;
         let position = scanned.scanner.position();
         match position < data_end && scanned.scanner.expected() < end {
-            true => Err(self.damaged(base, position, &scanned.stop)),
+            true => Err(self.damage_error(base, position, &scanned.stop)),
             false if has_markers => {
                 let transactions = self.scan_transactions(segment).await?;
                 Ok(transactions.map(|transactions| index.with_transactions(transactions)))
@@ -380,7 +383,7 @@ pub(super) fn append_frame(runs: &mut Vec<Run>, at: usize, frame: &FrameSummary)
 }
 
 /// Returns the end of the segment's data that has been written to the device.
-fn written_part<D: Disk>(state: &State<D>, segment: &Segment) -> Position {
+fn written_data_end<D: Disk>(state: &State<D>, segment: &Segment) -> Position {
     let written = state.appender.written();
     match segment.base == written.segment {
         true => segment

@@ -17,7 +17,7 @@ use crate::producers::{self, Producers};
 use crate::retention::{self, Expired, SegmentProperties};
 use crate::segment::{Segment, Stage};
 use crate::start_file::{DeletedSegmentsState, StartFile};
-use crate::watch::Pass;
+use crate::watch::GateGuard;
 use millrace_model::{Offset, Timestamp};
 use std::io::ErrorKind;
 
@@ -27,11 +27,11 @@ const IDLE_AFTER_MS: u64 = 5_000;
 
 /// Maintenance performs or waits for this many writes beyond the pending ones. A saturated log
 /// always has another, and would delay retention on the whole shard.
-const MAX_FURTHER_WRITES: usize = 16;
+const MAX_EXTRA_WRITES: usize = 16;
 
 /// The scope of a maintenance run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Round {
+pub(super) enum MaintenanceScope {
     /// Only due work, without retention.
     Due,
     /// Due work, and retention by time and size.
@@ -44,22 +44,26 @@ impl<D: Disk> Log<D> {
     /// Does the work of [`Log::maintain_due`], and deletes segments that exceed the time or size
     /// retention limits.
     pub async fn maintain(&self, now: Timestamp) -> Maintained {
-        self.maintain_with(now, Round::Retention).await
+        self.maintain_with(now, MaintenanceScope::Retention).await
     }
 
     /// Does the work that is due at `now`: flushes cached writes, seals a segment that is too old,
     /// deletes data below the log start offset, releases an idle log's memory, and retries after a
     /// full disk. This is cheap when nothing is due, and does not block appends.
-    /// Frames that arrive meanwhile may need a writer; see [`Log::wants_writer`].
+    /// Frames that arrive meanwhile may need a writer; see [`Log::needs_writer`].
     pub async fn maintain_due(&self, now: Timestamp) -> Maintained {
-        self.maintain_with(now, Round::Due).await
+        self.maintain_with(now, MaintenanceScope::Due).await
     }
 
-    pub(super) async fn maintain_with(&self, now: Timestamp, round: Round) -> Maintained {
+    pub(super) async fn maintain_with(
+        &self,
+        now: Timestamp,
+        round: MaintenanceScope,
+    ) -> Maintained {
         let mut done = Maintained::default();
         {
             let mut state = self.shared.state.borrow_mut();
-            state.pass_to(now);
+            state.advance_clock(now);
             state.expire_producers();
             if state.is_retry_due() {
                 state.retry();
@@ -73,7 +77,7 @@ impl<D: Disk> Log<D> {
         }
         self.remove_expired(round, &mut done).await;
         self.maintain_tiers(round, &mut done).await;
-        self.expire_set_aside().await;
+        self.expire_backups().await;
         if self.is_idle() {
             // A failure latches the log and is reported there.
             let _ = self.confirm_last_write().await;
@@ -89,8 +93,8 @@ impl<D: Disk> Log<D> {
     /// limits. A broker that is short of space can then run retention early, so that the next
     /// segment reuses a deleted file.
     #[must_use]
-    pub fn is_outgrown(&self) -> bool {
-        self.shared.state.borrow().is_outgrown
+    pub fn exceeds_retention_size(&self) -> bool {
+        self.shared.state.borrow().exceeds_retention_size
     }
 
     /// Returns when retention will next have something to delete if the log receives no writes, or
@@ -122,21 +126,21 @@ impl<D: Disk> Log<D> {
         let unflushed = state
             .unsynced_since
             .filter(|_| state.settings.write_caching);
-        let flush = unflushed.map(|since| after(since, state.settings.flush_ms));
+        let flush_at = unflushed.map(|since| after(since, state.settings.flush_ms));
         let open = state
             .segments
             .back()
             .filter(|s| !s.is_sealed() && s.end > s.base);
-        let seal = open.map(|segment| after(segment.created, state.segment_age_ms()));
-        let outgrown = (state.is_outgrown || state.tiering.is_changed)
+        let seal_at = open.map(|segment| after(segment.created, state.segment_age_ms()));
+        let immediate = (state.exceeds_retention_size || state.tiering.is_changed)
             .then_some(state.last_now.max(state.retry_removal_at));
         let release = state.in_use_since.map(|since| after(since, IDLE_AFTER_MS));
-        let compact = self.next_compaction_check(&state);
-        let near = |at: &Timestamp| at.0 < i64::MAX;
-        [flush, seal, outgrown, release, compact]
+        let compact_at = self.next_compaction_check(&state);
+        let is_finite = |at: &Timestamp| at.0 < i64::MAX;
+        [flush_at, seal_at, immediate, release, compact_at]
             .into_iter()
             .flatten()
-            .filter(near)
+            .filter(is_finite)
             .min()
     }
 
@@ -154,7 +158,7 @@ impl<D: Disk> Log<D> {
             // The new start is acknowledged but not yet durable in the log's own files.
             self.flush_to(to).await?;
         }
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         self.is_read_only()?;
         let (start, end) = match is_early {
             true => (self.log_start(), self.durable_end()),
@@ -170,36 +174,40 @@ impl<D: Disk> Log<D> {
         if to <= start {
             return Ok(start);
         }
-        self.move_start(to, 0).await?;
-        let below = self.removable(Round::Due).segments;
-        if below > 0 {
+        self.advance_start(to, 0).await?;
+        let removable_count = self.removable(MaintenanceScope::Due).segments;
+        if removable_count > 0 {
             // The start has moved. Segments that cannot be deleted now are deleted with the next
             // one.
-            if let Err(error) = self.remove_oldest(below).await {
+            if let Err(error) = self.remove_oldest(removable_count).await {
                 tracing::warn!(log = %self.name(), %error, "could not delete segments below the log start offset");
             }
         }
         Ok(self.log_start())
     }
 
-    async fn maintain_files(&self, round: Round, done: &mut Maintained) -> Result<(), DiskError> {
+    async fn maintain_files(
+        &self,
+        round: MaintenanceScope,
+        done: &mut Maintained,
+    ) -> Result<(), DiskError> {
         if self.is_device_work_due(round)
-            && let Some(alone) = self.enter_unless_saturated().await
+            && let Some(guard) = self.enter_unless_saturated().await
         {
             if !self.may_delay_write() || self.is_seal_due(round) {
-                self.drain_by(self.write_limit(), LastBlock::Write).await;
+                self.drain_up_to(self.write_limit(), LastBlock::Write).await;
             } else if self.is_flush_due() {
                 self.drain_accepted(LastBlock::MayDefer).await;
             }
-            if self.latched().is_none() {
+            if self.latch_reason().is_none() {
                 self.flush_if_due(done).await?;
                 self.seal_if_due(round, done).await?;
             }
             if !self.may_delay_write() {
-                self.drain_by(self.write_limit(), LastBlock::Write).await;
+                self.drain_up_to(self.write_limit(), LastBlock::Write).await;
             }
-            drop(alone);
-            if self.wants_writer() {
+            drop(guard);
+            if self.needs_writer() {
                 self.shared.watch.notify();
             }
         }
@@ -207,11 +215,11 @@ impl<D: Disk> Log<D> {
     }
 
     fn write_limit(&self) -> usize {
-        self.shared.state.borrow().appender.pending_writes() + MAX_FURTHER_WRITES
+        self.shared.state.borrow().appender.pending_writes() + MAX_EXTRA_WRITES
     }
 
     /// Takes the device gate, unless a writer keeps it. Such a log flushes and rolls as it writes.
-    async fn enter_unless_saturated(&self) -> Option<Pass> {
+    async fn enter_unless_saturated(&self) -> Option<GateGuard> {
         let (mut end, mut writes_left) = (self.written_end(), self.write_limit());
         self.enter_unless(|| {
             let before = std::mem::replace(&mut end, self.written_end());
@@ -223,16 +231,16 @@ impl<D: Disk> Log<D> {
 
     /// Deletes expired segments. A failure is harmless: the log start offset may have advanced, and
     /// the files remain for now.
-    async fn remove_expired(&self, round: Round, done: &mut Maintained) {
-        let is_early = self.shared.state.borrow().removes_later();
+    async fn remove_expired(&self, round: MaintenanceScope, done: &mut Maintained) {
+        let is_early = self.shared.state.borrow().is_removal_postponed();
         if is_early {
             return;
         }
-        self.shared.state.borrow_mut().is_outgrown = false;
+        self.shared.state.borrow_mut().exceeds_retention_size = false;
         if self.removable(round).segments == 0 {
             return;
         }
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         let (expired, start) = (self.removable(round), self.log_start());
         if expired.segments == 0 || self.is_read_only().is_err() {
             // The previous holder of the gate has removed them, or the whole log.
@@ -246,12 +254,12 @@ impl<D: Disk> Log<D> {
             }
             Err(error) => {
                 tracing::warn!(log = %self.name(), %error, "could not delete expired segments");
-                self.shared.state.borrow_mut().remove_later();
+                self.shared.state.borrow_mut().postpone_removal();
             }
         }
     }
 
-    fn is_device_work_due(&self, round: Round) -> bool {
+    fn is_device_work_due(&self, round: MaintenanceScope) -> bool {
         let state = self.shared.state.borrow();
         let retry = state.latch.is_none() && state.needs_repair && state.appender.has_pending();
         drop(state);
@@ -275,20 +283,24 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn is_seal_due(&self, round: Round) -> bool {
-        let aged = {
+    fn is_seal_due(&self, round: MaintenanceScope) -> bool {
+        let is_aged = {
             let state = self.shared.state.borrow();
             let open = |s: &&Segment| matches!(s.stage, Stage::Open) && s.end > s.base;
             let last = state.segments.back().filter(open);
             last.map(|last| state.is_aged(last))
         };
-        aged.is_some_and(|aged| {
-            aged || self.removable(round).seal_last || self.evictable(round).seal_last
+        is_aged.is_some_and(|is_aged| {
+            is_aged || self.removable(round).seal_last || self.evictable(round).seal_last
         })
     }
 
     /// Seals the active segment because of its age. The next segment is created when it is needed.
-    async fn seal_if_due(&self, round: Round, done: &mut Maintained) -> Result<(), DiskError> {
+    async fn seal_if_due(
+        &self,
+        round: MaintenanceScope,
+        done: &mut Maintained,
+    ) -> Result<(), DiskError> {
         if !self.is_seal_due(round) || self.shared.state.borrow().appender.has_pending() {
             return Ok(());
         }
@@ -310,14 +322,14 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the segments that this kind of round deletes.
-    fn removable(&self, round: Round) -> Expired {
-        if round != Round::Due {
+    fn removable(&self, round: MaintenanceScope) -> Expired {
+        if round != MaintenanceScope::Due {
             return self.expired();
         }
         let state = self.shared.state.borrow();
-        let facts = state.segments.iter().map(Segment::facts);
+        let facts = state.segments.iter().map(Segment::retention_properties);
         Expired {
-            segments: retention::below_start(facts, state.log_start, state.keep_from),
+            segments: retention::below_start(facts, state.log_start, state.retain_from),
             ..Expired::default()
         }
     }
@@ -325,7 +337,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn expired(&self) -> Expired {
         let state = self.shared.state.borrow();
         let facts = state.segments.iter().map(|it| facts_for_expiry(&state, it));
-        let (log_start, keep_from) = (state.log_start, state.keep_from);
+        let (log_start, keep_from) = (state.log_start, state.retain_from);
         retention::expired(facts, &state.settings, log_start, keep_from, state.clock)
     }
 
@@ -346,18 +358,18 @@ impl<D: Disk> Log<D> {
         }
         // A segment without a file cannot define the start: the log would reopen at its last
         // recorded start offset.
-        let unnoted = {
+        let fallback_count = {
             let state = self.shared.state.borrow();
             let next_has_file = state.segments.get(count).is_some_and(|next| next.has_file);
             if next_has_file { count } else { count - 1 }
         };
-        match self.move_start(start, count).await {
-            Err(error) if error.is_full() && unnoted > 0 => {
+        match self.advance_start(start, count).await {
+            Err(error) if error.is_full() && fallback_count > 0 => {
                 self.shared.state.borrow_mut().removing = true;
-                let removed = self.remove_unnoted(unnoted).await;
+                let removed = self.remove_without_start_file(fallback_count).await;
                 self.shared.state.borrow_mut().removing = false;
                 self.shared.watch.notify();
-                return removed.map(|()| unnoted);
+                return removed.map(|()| fallback_count);
             }
             moved => moved?,
         }
@@ -379,7 +391,7 @@ impl<D: Disk> Log<D> {
     /// start is published only once the deletion is durable, because a crash before then restores
     /// the old one. Readers that find the file missing wait; see [`Log::file`]. If the deletion
     /// cannot be made durable, the start is unknown until the log is reopened.
-    async fn remove_unnoted(&self, count: usize) -> Result<(), DiskError> {
+    async fn remove_without_start_file(&self, count: usize) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         for _ in 0..count {
             let oldest = self.shared.state.borrow().segments.front().cloned();
@@ -397,14 +409,14 @@ impl<D: Disk> Log<D> {
                 .disk
                 .sync_dir(&self.shared.dir)
                 .await
-                .inspect_err(|error| self.shut(&error.to_string()))?;
+                .inspect_err(|error| self.latch_permanently(&error.to_string()))?;
             {
                 let mut state = self.shared.state.borrow_mut();
                 state.segments.pop_front();
                 state.log_start = state.log_start.max(segment.end);
             }
             storage.files.close(self.key_of(&segment));
-            storage.cache.forget_segment(self.key_of(&segment));
+            storage.cache.evict_segment(self.key_of(&segment));
         }
         Ok(())
     }
@@ -421,13 +433,13 @@ impl<D: Disk> Log<D> {
 
     /// Writes the log-start file for a log that starts at `to` without its `count` oldest segments,
     /// then advances the start.
-    async fn move_start(&self, to: Offset, count: usize) -> Result<(), DiskError> {
+    async fn advance_start(&self, to: Offset, count: usize) -> Result<(), DiskError> {
         if self.shared.state.borrow().tiering.stored.is_some() {
             return self.advance_starts(to, 0).await.map(drop);
         }
-        let known = self.shared.state.borrow().deleted.clone();
+        let deleted_state = self.shared.state.borrow().deleted.clone();
         let deleted = match count {
-            0 => known,
+            0 => deleted_state,
             _ => Some(self.state_after(count - 1).await?),
         };
         let file = StartFile {
@@ -532,7 +544,7 @@ impl<D: Disk> Log<D> {
 /// Returns the facts by which a segment expires. The evicted records before it expire with it, so
 /// it counts as no older than they may be.
 fn facts_for_expiry<D: Disk>(state: &State<D>, segment: &Segment) -> SegmentProperties {
-    let mut facts = segment.facts();
+    let mut facts = segment.retention_properties();
     if state.has_evicted() {
         facts.newest_timestamp = facts.newest_timestamp.max(state.tiering.head.newest);
     }

@@ -37,7 +37,7 @@ impl<D: Disk> State<D> {
     ) -> Result<Appended, AppendError> {
         let (header, end) = (batch.header(), self.appender.accepted().offset);
         assert_eq!(header.base_offset, end, "a log has no gaps");
-        self.pass_to(now);
+        self.advance_clock(now);
         let len = frame_len_for(header.len).unwrap_or(usize::MAX);
         self.admit(len)?;
         if let Some(stamp) = batch.producer()
@@ -49,10 +49,10 @@ impl<D: Disk> State<D> {
         if self.is_roll_due(len) {
             self.close_segment();
         }
-        let room = self.appender.stage(len);
-        let frame = Frame::mirror(room, batch, self.epoch, appended, self.seed);
-        let frame = FrameSummary::of(&frame);
-        self.take_copy(&frame);
+        let buffer = self.appender.stage(len);
+        let frame = Frame::mirror(buffer, batch, self.epoch, appended, self.seed);
+        let frame = FrameSummary::from_frame(&frame);
+        self.commit_staged_copy(&frame);
         if self.latch == Some(Latch::Full) {
             self.latch = None;
         }

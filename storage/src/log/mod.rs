@@ -38,8 +38,8 @@
 //! **Invariant:** no borrow of the state is held across an await.
 //! **Invariant:** cached data for a segment (its index, open files, blocks) uses a key that changes
 //! when the segment is replaced.
-//! **Invariant:** a task that writes frames to segments holds the `device` gate. A task that
-//! changes the older segments or the log-start file holds the `changes` gate. The `compaction` gate
+//! **Invariant:** a task that writes frames to segments holds the `device_gate` gate. A task that
+//! changes the older segments or the log-start file holds the `changes` gate. The `compaction_gate` gate
 //! is acquired before both.
 
 mod backlog;
@@ -82,10 +82,10 @@ use crate::disk::Disk;
 use crate::layout::{log_dir, segment_name};
 use crate::producers::ActiveProducer;
 use crate::retention::DeletionCause;
-use crate::storage::{Copies, RecoveryReport, Shared};
+use crate::storage::{RecoveryReport, ReplicaCount, Shared};
 use crate::switchable::Switchable;
 use crate::tail::Tail;
-use crate::watch::{Gate, Pass, Watch};
+use crate::watch::{Gate, GateGuard, Watch};
 use crate::{AppendError, Latch, LogProblem, OpenError, SequenceError};
 pub use backlog::Backlog;
 use bytes::Bytes;
@@ -98,7 +98,7 @@ pub use remote::CacheLoan;
 pub use replica::LogEnds;
 pub use salvage::CopyRequest;
 use sent::{ProducerInput, TransactionMode};
-pub use set_aside::SetAside;
+pub use set_aside::TruncationBackup;
 use state::State;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -142,7 +142,7 @@ impl<D: Disk> FrameRun<D> {
 
     /// The largest timestamp of its records.
     pub fn max_timestamp(&self) -> Timestamp {
-        let frames = crate::frames::each(self.as_bytes());
+        let frames = crate::frames::iter_frames(self.as_bytes());
         let largest = frames.map(crate::frames::max_timestamp).max();
         largest.unwrap_or(Timestamp::NONE)
     }
@@ -207,27 +207,27 @@ pub(crate) struct LogShared<D: Disk> {
     /// The log's instance number in cache keys. It changes when the log is reopened or truncated.
     number: Cell<u64>,
     /// Whether an index is being read ahead.
-    index_comes: Cell<bool>,
+    is_prefetching_index: Cell<bool>,
     cursors: RefCell<cursors::Cursors>,
     dir: Switchable<PathBuf>,
     state: RefCell<State<D>>,
     tail: Rc<RefCell<Tail<D>>>,
     watch: Rc<Watch>,
-    device: Rc<Gate>,
+    device_gate: Rc<Gate>,
     ahead: Rc<Gate>,
     changes: Rc<Gate>,
-    compaction: Rc<Gate>,
+    compaction_gate: Rc<Gate>,
     /// The number of tasks that want compaction to stop.
     stop_requests: Cell<usize>,
-    /// See [`Log::keep_tombstones_from`].
+    /// See [`Log::retain_tombstones_from`].
     tombstones_from: Cell<Offset>,
     /// Whether the log is queued for the journal's next write.
-    waits: Cell<bool>,
+    is_queued: Cell<bool>,
 }
 
 impl<D: Disk> Drop for LogShared<D> {
     fn drop(&mut self) {
-        self.storage.cache.forget_log(self.number.get());
+        self.storage.cache.evict_log(self.number.get());
         self.storage.files.close_log(self.number.get());
         if let Some(mark) = &self.state.borrow().mark {
             mark.stuck();
@@ -272,38 +272,38 @@ impl<D: Disk> Log<D> {
         settings: Rc<TopicSettings>,
         epoch: LeaderEpoch,
         now: Timestamp,
-        copies: Copies,
+        copies: ReplicaCount,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let dir = log_dir(&storage.root, id);
         let seed = id.checksum_seed();
         let (recovered, report) =
             recover::recover(storage, &dir, seed, now, settings.tiers(), None).await?;
         let written = recovered.appender.written().offset;
-        let declared_start = recovered.stated_start;
+        let declared_start = recovered.declared_start;
         let state = State::new(seed, epoch, settings, storage, recovered, now);
         let shared = LogShared {
             id,
             name: RefCell::new(id.to_string().into()),
             dir: Switchable::new(dir),
             number: Cell::new(storage.number()),
-            index_comes: Cell::new(false),
+            is_prefetching_index: Cell::new(false),
             cursors: RefCell::default(),
             tail: storage.tails.tail(written),
             storage: Switchable::new(Rc::clone(storage)),
             state: RefCell::new(state),
             watch: Rc::default(),
-            device: Rc::default(),
+            device_gate: Rc::default(),
             ahead: Rc::default(),
             changes: Rc::default(),
-            compaction: Rc::default(),
+            compaction_gate: Rc::default(),
             stop_requests: Cell::default(),
             tombstones_from: Cell::new(Offset(u64::MAX)),
-            waits: Cell::default(),
+            is_queued: Cell::default(),
         };
         let log = Self {
             shared: Rc::new(shared),
         };
-        if copies == Copies::One {
+        if copies == ReplicaCount::Single {
             log.adopt_generation(declared_start).await?;
         }
         log.replay_at_open().await?;
@@ -382,8 +382,8 @@ impl<D: Disk> Log<D> {
     /// producer's last batch or duplicates a remembered one. Returns `false` for an unknown
     /// producer.
     #[must_use]
-    pub fn is_in_turn(&self, stamp: &ProducerStamp) -> bool {
-        self.shared.state.borrow().producers.is_in_turn(stamp)
+    pub fn is_in_sequence(&self, stamp: &ProducerStamp) -> bool {
+        self.shared.state.borrow().producers.is_in_sequence(stamp)
     }
 
     /// Returns the base offset of the batch with this stamp, if it is one of the producer's
@@ -396,9 +396,11 @@ impl<D: Disk> Log<D> {
     /// Whether frames are pending and no task is writing. If so, the caller should spawn
     /// [`Log::write_pending`].
     #[must_use]
-    pub fn wants_writer(&self) -> bool {
+    pub fn needs_writer(&self) -> bool {
         let state = self.shared.state.borrow();
-        state.latch.is_none() && state.appender.has_pending() && !self.shared.device.is_taken()
+        state.latch.is_none()
+            && state.appender.has_pending()
+            && !self.shared.device_gate.is_locked()
     }
 
     /// The first offset that can be read, from the disk or from the bucket.
@@ -453,7 +455,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Resolves when [`Log::ack_end`], [`Log::written_end`], [`Log::readable_end`],
-    /// [`Log::log_start`] or [`Log::latched`] has changed since this call. May resolve without a
+    /// [`Log::log_start`] or [`Log::latch_reason`] has changed since this call. May resolve without a
     /// change.
     pub fn changed(&self) -> impl Future<Output = ()> + use<D> {
         self.shared.watch.changed()
@@ -475,7 +477,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the reason why the log rejects appends, if it does.
     #[must_use]
-    pub fn latched(&self) -> Option<Latch> {
+    pub fn latch_reason(&self) -> Option<Latch> {
         self.shared.state.borrow().latch.clone()
     }
 
@@ -513,13 +515,13 @@ impl<D: Disk> Log<D> {
 
     /// Whether the disk was full at the last write.
     #[must_use]
-    pub fn lacks_space(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         self.shared.state.borrow().is_full_reported
     }
 
     /// Signals that space may be available again, so that the next append is attempted immediately.
     /// If it fails, the log reports a full disk again.
-    pub fn space_is_back(&self) {
+    pub fn on_space_available(&self) {
         let mut state = self.shared.state.borrow_mut();
         state.is_full_reported = false;
         if state.latch == Some(Latch::Full) {
@@ -629,11 +631,11 @@ impl<D: Disk> Log<D> {
 
     /// Prepares the log for removal: latches it and waits until no task uses its files. A write in
     /// flight completes.
-    pub(crate) async fn retire(&self) -> (Pass, Pass, Pass, Pass) {
-        self.shut("the log has been removed");
-        let alone = (
+    pub(crate) async fn retire(&self) -> (GateGuard, GateGuard, GateGuard, GateGuard) {
+        self.latch_permanently("the log has been removed");
+        let guards = (
             self.without_compaction().await,
-            self.shared.device.enter().await,
+            self.shared.device_gate.enter().await,
             self.shared.ahead.enter().await,
             self.shared.changes.enter().await,
         );
@@ -641,25 +643,25 @@ impl<D: Disk> Log<D> {
         self.shared
             .storage
             .cache
-            .forget_log(self.shared.number.get());
+            .evict_log(self.shared.number.get());
         self.shared
             .storage
             .files
             .close_log(self.shared.number.get());
-        alone
+        guards
     }
 
     /// Latches the log permanently. The caller must hold the device gate.
     fn fail(&self, reason: &str) {
-        self.shared.state.borrow_mut().shut(reason);
+        self.shared.state.borrow_mut().latch_permanently(reason);
         self.roll_back();
     }
 
     /// Latches the log permanently without holding the device gate. A write in flight completes,
     /// and the frames queued after it are dropped.
-    fn shut(&self, reason: &str) {
-        self.shared.state.borrow_mut().shut(reason);
-        match self.shared.device.is_taken() {
+    fn latch_permanently(&self, reason: &str) {
+        self.shared.state.borrow_mut().latch_permanently(reason);
+        match self.shared.device_gate.is_locked() {
             true => self.shared.watch.notify(),
             false => self.roll_back(),
         }
@@ -668,11 +670,11 @@ impl<D: Disk> Log<D> {
     /// Rolls back the unwritten frames. No write may be in flight.
     fn roll_back(&self) {
         self.shared.state.borrow_mut().roll_back_unacknowledged();
-        self.after_taking_back();
+        self.after_rollback();
     }
 
     /// Truncates the tail cache after a rollback and wakes the waiters.
-    fn after_taking_back(&self) {
+    fn after_rollback(&self) {
         let end = self.shared.state.borrow().appender.submitted();
         self.shared.tail.borrow_mut().truncate(end);
         self.shared.watch.notify();

@@ -18,24 +18,24 @@ impl<D: Disk> Log<D> {
     /// Whether space should be prepared and no task is doing so. If so, the caller should spawn
     /// [`Log::prepare_space`]. Skipping it only makes writes slower.
     #[must_use]
-    pub fn wants_space(&self) -> bool {
-        !self.shared.ahead.is_taken() && self.planned().is_some()
+    pub fn needs_preallocation(&self) -> bool {
+        !self.shared.ahead.is_locked() && self.due_preparation().is_some()
     }
 
     /// Prepares space for future writes, if due. Runs concurrently with [`Log::write_pending`]; a
     /// write waits only if it needs the blocks being prepared.
     pub async fn prepare_space(&self) {
-        let _alone = self.shared.ahead.enter().await;
-        let Some((base, plan)) = self.planned() else {
+        let _guard = self.shared.ahead.enter().await;
+        let Some((base, plan)) = self.due_preparation() else {
             return;
         };
         self.shared.state.borrow_mut().space.begin(plan);
         let prepared = self.prepare(base, plan).await;
         let files = &self.shared.storage.files;
-        if self.writing() != Use::WriteOnSync && files.are_many() {
+        if self.write_access() != Use::WriteOnSync && files.is_over_half_full() {
             // The writes use a separate handle. Keeping two per log would thrash the file cache on
             // a shard with many logs.
-            files.close_use(self.key(base), Use::WriteOnSync);
+            files.close_handle(self.key(base), Use::WriteOnSync);
         }
         let mut state = self.shared.state.borrow_mut();
         match prepared {
@@ -53,7 +53,7 @@ impl<D: Disk> Log<D> {
     /// Reserves the blocks of the open segment up to `segment.bytes`, so that the log can be written on a disk that others have
     /// filled. A failure is ignored: the writes themselves report it.
     pub async fn reserve_segment(&self) {
-        let _alone = self.shared.ahead.enter().await;
+        let _guard = self.shared.ahead.enter().await;
         let (base, len) = {
             let state = self.shared.state.borrow();
             let base = state.appender.written().segment;
@@ -63,7 +63,7 @@ impl<D: Disk> Log<D> {
             }
             (base, state.settings.segment_bytes)
         };
-        if let Ok(file) = self.file(base, self.writing()).await {
+        if let Ok(file) = self.file(base, self.write_access()).await {
             let _ = file.allocate(len).await;
         }
     }
@@ -71,12 +71,12 @@ impl<D: Disk> Log<D> {
     /// Waits for any preparation to finish and prevents more until the log is busy again, so that
     /// none is left running when the executor stops.
     pub(super) async fn rest(&self) {
-        let _alone = self.shared.ahead.enter().await;
+        let _guard = self.shared.ahead.enter().await;
         self.shared.state.borrow_mut().space.rest();
     }
 
     /// Returns the active segment and the preparation that is due in it.
-    fn planned(&self) -> Option<(Offset, Prepare)> {
+    fn due_preparation(&self) -> Option<(Offset, Prepare)> {
         let state = self.shared.state.borrow();
         let base = state.appender.written().segment;
         let segment = state.segment(base)?;
@@ -86,9 +86,9 @@ impl<D: Disk> Log<D> {
         }
         let plan = state.space.plan(state.settings.segment_bytes)?;
         // Take turns, or logs written at the same rate would always zero at the same moment.
-        let can_wait = matches!(plan, Prepare::Zero { .. }) && !state.space.is_short();
-        let is_turn = !can_wait || self.shared.storage.zeroing.get() == 0;
-        is_turn.then_some((base, plan))
+        let can_wait = matches!(plan, Prepare::Zero { .. }) && !state.space.is_low();
+        let may_zero = !can_wait || self.shared.storage.zeroing.get() == 0;
+        may_zero.then_some((base, plan))
     }
 
     async fn prepare(&self, base: Offset, plan: Prepare) -> Result<(), DiskError> {
@@ -108,7 +108,7 @@ impl<D: Disk> Log<D> {
         let Prepare::Zero { from, to, .. } = plan else {
             return Ok(());
         };
-        let _turn = ZeroingGuard::begin(&self.shared.storage.zeroing);
+        let _zeroing_guard = ZeroingGuard::begin(&self.shared.storage.zeroing);
         let zeros = self.shared.storage.zeros();
         let mut at = from;
         while at < to {

@@ -23,7 +23,7 @@ pub struct Block {
 
 impl<D: Disk> Log<D> {
     /// Reads whole frames, starting with the one that contains `from`: at least one frame, and
-    /// otherwise at most `max_bytes`. No frame has a record at or above `below` or
+    /// otherwise at most `max_bytes`. No frame has a record at or above `end_offset` or
     /// [`Log::readable_end`]. The result is empty if `from` is the end. Does no I/O if the first
     /// frame is in memory. A first frame that compaction has emptied is trimmed to start at `from`.
     ///
@@ -33,30 +33,30 @@ impl<D: Disk> Log<D> {
         &self,
         from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let range = |state: &State<D>| state.local_start()..state.range_end();
-        let explain = |error| self.over_both_tiers(error);
+        let map_error = |error| self.to_tiered_error(error);
         // Stop at the boundary of a lost range, so that the reader learns of the loss before
         // reading past it.
-        let bound = self.shared.state.borrow().next_lost(from).min(below);
+        let bound = self.shared.state.borrow().next_lost(from).min(end_offset);
         let mut runs = self
             .read_up_to(range, from, max_bytes, bound)
             .await
-            .map_err(explain)?;
-        if runs.is_empty() && bound < below {
+            .map_err(map_error)?;
+        if runs.is_empty() && bound < end_offset {
             // Compaction has merged the lost range and the preceding offsets into one frame.
             runs = self
-                .read_up_to(range, from, max_bytes, below)
+                .read_up_to(range, from, max_bytes, end_offset)
                 .await
-                .map_err(explain)?;
+                .map_err(map_error)?;
         }
-        Ok(self.beginning_at(from, runs))
+        Ok(self.trim_start(from, runs))
     }
 
     /// Restates an error about the local range for the whole log.
     #[cold]
-    fn over_both_tiers(&self, error: ReadError) -> ReadError {
+    fn to_tiered_error(&self, error: ReadError) -> ReadError {
         let ReadError::OutOfRange { offset, end, .. } = error else {
             return error;
         };
@@ -71,9 +71,9 @@ impl<D: Disk> Log<D> {
         range: impl Fn(&State<D>) -> Range<Offset>,
         from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
-        let readable = self.check_range(&range, from)?.min(below);
+        let readable = self.check_range(&range, from)?.min(end_offset);
         if from >= readable {
             return Ok(Vec::new());
         }
@@ -92,17 +92,17 @@ impl<D: Disk> Log<D> {
         &self,
         from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let mut runs = Vec::new();
-        self.collect(from, max_bytes, below, &mut runs);
+        self.collect(from, max_bytes, end_offset, &mut runs);
         if runs.is_empty() {
             self.ensure_index(from).await?;
-            self.collect(from, max_bytes, below, &mut runs);
+            self.collect(from, max_bytes, end_offset, &mut runs);
         }
         if runs.is_empty() {
             if let Some(part) = Box::pin(self.load_part(from, max_bytes)).await {
-                let next = self.add_from_stretch(&part, from, max_bytes, below, &mut runs);
+                let next = self.add_from_stretch(&part, from, max_bytes, end_offset, &mut runs);
                 if self.block_range(next).is_some_and(|it| it.key == part.key) {
                     // Read-ahead would load this block again.
                     self.shared.state.borrow_mut().record_read(from, next);
@@ -110,14 +110,14 @@ impl<D: Disk> Log<D> {
                 }
             } else {
                 let stretch = self.load_at(from, max_bytes).await?;
-                let next = self.add_from_stretch(&stretch, from, max_bytes, below, &mut runs);
+                let next = self.add_from_stretch(&stretch, from, max_bytes, end_offset, &mut runs);
                 self.shared
                     .storage
                     .cache
                     .record_use(&stretch, next, max_bytes);
             }
             let next = runs.last().map_or(from, |run| run.next);
-            self.collect(next, max_bytes, below, &mut runs);
+            self.collect(next, max_bytes, end_offset, &mut runs);
         }
         if let Some(last) = runs.last() {
             self.read_ahead(from, last.next, len_of(&runs));
@@ -126,14 +126,14 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the frame that starts at `from` in a damaged block, if the frame itself is intact.
-    pub(super) async fn read_beside_damage(
+    pub(super) async fn read_from_damaged_block(
         &self,
         from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
     ) -> Option<Vec<FrameRun<D>>> {
-        let (page, run) = self.load_beside_damage(from).await?;
-        let part = run.part(page.as_ref(), from, below, max_bytes, true)?;
+        let (page, run) = self.load_from_damaged_block(from).await?;
+        let part = run.slice(page.as_ref(), from, end_offset, max_bytes, true)?;
         let mut runs = Vec::new();
         self.push(&mut runs, from, page, part);
         Some(runs)
@@ -149,12 +149,12 @@ impl<D: Disk> Log<D> {
         let state = self.shared.state.borrow();
         let first = state.segments.partition_point(|it| it.end <= range.start);
         let segments = state.segments.range(first..);
-        let within = segments.take_while(|segment| segment.base < range.end);
-        let lens = within.map(|segment| {
+        let overlapping = segments.take_while(|segment| segment.base < range.end);
+        let lens = overlapping.map(|segment| {
             let entries = segment.index.as_ref().map_or(&[][..], |it| it.entries());
             let before = &entries[..entries.partition_point(|it| it.offset <= range.start)];
-            let behind = entries.get(entries.partition_point(|it| it.offset < range.end));
-            let end = behind.map_or(segment.data_end, |it| it.position);
+            let next_entry = entries.get(entries.partition_point(|it| it.offset < range.end));
+            let end = next_entry.map_or(segment.data_end, |it| it.position);
             end.0 - before.last().map_or(0, |it| it.position.0)
         });
         lens.sum()
@@ -179,8 +179,8 @@ impl<D: Disk> Log<D> {
             return Ok(None);
         };
         let entries = segment.index.as_ref().map_or(&[][..], |it| it.entries());
-        let behind = entries.partition_point(|entry| entry.offset <= last);
-        let entry = behind.checked_sub(1).map(|at| &entries[at]);
+        let end_index = entries.partition_point(|entry| entry.offset <= last);
+        let entry = end_index.checked_sub(1).map(|at| &entries[at]);
         let (base, max_timestamp) = entry.map_or((segment.base, segment.max_timestamp), |it| {
             (it.offset, it.max_timestamp)
         });
@@ -215,7 +215,10 @@ impl<D: Disk> Log<D> {
             let Some(last) = runs.last() else {
                 return Ok(None);
             };
-            for frame in runs.iter().flat_map(|run| frames::each(run.as_bytes())) {
+            for frame in runs
+                .iter()
+                .flat_map(|run| frames::iter_frames(run.as_bytes()))
+            {
                 let found = self.first_in_frame(frame, timestamp, from, &mut scratch);
                 if found.is_some() {
                     return Ok(found);
@@ -265,15 +268,17 @@ impl<D: Disk> Log<D> {
         &self,
         mut from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
         runs: &mut Vec<FrameRun<D>>,
     ) {
-        while from < below {
-            let left = left(max_bytes, runs);
-            if !runs.is_empty() && left == 0 {
+        while from < end_offset {
+            let remaining = remaining_bytes(max_bytes, runs);
+            if !runs.is_empty() && remaining == 0 {
                 return;
             }
-            let Some((page, part)) = self.in_memory(from, left, below, runs.is_empty()) else {
+            let Some((page, part)) =
+                self.read_from_memory(from, remaining, end_offset, runs.is_empty())
+            else {
                 return;
             };
             let next = part.next;
@@ -298,8 +303,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Trims the first frame to start at `from` if it has no records.
-    pub(super) fn beginning_at(&self, from: Offset, runs: Vec<FrameRun<D>>) -> Vec<FrameRun<D>> {
-        let is_lost = || self.lost_at(from).is_some();
+    pub(super) fn trim_start(&self, from: Offset, runs: Vec<FrameRun<D>>) -> Vec<FrameRun<D>> {
+        let is_lost = || self.lost_range_at(from).is_some();
         if runs
             .first()
             .is_none_or(|first| first.base > from || first.base == from && !is_lost())
@@ -344,23 +349,24 @@ impl<D: Disk> Log<D> {
         [Some(first), (!run.range.is_empty()).then_some(run)]
     }
 
-    fn in_memory(
+    fn read_from_memory(
         &self,
         from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
         at_least_one: bool,
     ) -> Option<(D::Page, Run)> {
         let take = |page: &D::Page, run: &Run| {
-            let part = run.part(page.as_ref(), from, below, max_bytes, at_least_one)?;
+            let part = run.slice(page.as_ref(), from, end_offset, max_bytes, at_least_one)?;
             Some((page.clone(), part))
         };
         if let Some((page, run)) = self.shared.tail.borrow().find(from) {
             return take(page, run);
         }
         if from >= self.written_end() {
-            let select =
-                |bytes: &[u8], run: &Run| run.part(bytes, from, below, max_bytes, at_least_one);
+            let select = |bytes: &[u8], run: &Run| {
+                run.slice(bytes, from, end_offset, max_bytes, at_least_one)
+            };
             return self
                 .shared
                 .state
@@ -371,13 +377,13 @@ impl<D: Disk> Log<D> {
         let block_range = self.block_range(from)?;
         let cache = &self.shared.storage.cache;
         let stretch = cache.find(block_range.key, block_range.span.end)?;
-        let taken = take(&stretch.page, stretch.find(from)?)?;
+        let selected = take(&stretch.page, stretch.find(from)?)?;
         self.shared
             .cursors
             .borrow_mut()
-            .record(&stretch, &taken.1, at_least_one);
-        cache.record_use(&stretch, taken.1.next, max_bytes);
-        Some(taken)
+            .record(&stretch, &selected.1, at_least_one);
+        cache.record_use(&stretch, selected.1.next, max_bytes);
+        Some(selected)
     }
 
     /// Returns the offset after the added frames.
@@ -386,12 +392,12 @@ impl<D: Disk> Log<D> {
         stretch: &Stretch<D>,
         mut from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
         runs: &mut Vec<FrameRun<D>>,
     ) -> Offset {
         while let Some(run) = stretch.find(from) {
-            let (left, first) = (left(max_bytes, runs), runs.is_empty());
-            let part = run.part(stretch.page.as_ref(), from, below, left, first);
+            let (remaining, first) = (remaining_bytes(max_bytes, runs), runs.is_empty());
+            let part = run.slice(stretch.page.as_ref(), from, end_offset, remaining, first);
             let Some(part) = part else {
                 break;
             };
@@ -453,7 +459,7 @@ impl<D: Disk> Log<D> {
         if header.max_timestamp < timestamp {
             return None;
         }
-        let whole = (header.base_offset.max(from), header.max_timestamp);
+        let frame_match = (header.base_offset.max(from), header.max_timestamp);
         let mut found = None;
         let read = frame.batch().visit_records(scratch, |records| {
             found = found.or_else(|| {
@@ -465,12 +471,12 @@ impl<D: Disk> Log<D> {
             Ok(())
         });
         // A batch that cannot be decompressed is matched by its header alone.
-        found.or(read.is_err().then_some(whole))
+        found.or(read.is_err().then_some(frame_match))
     }
 }
 
 /// Returns how many bytes may still be added to `runs`.
-fn left<D: Disk>(max_bytes: usize, runs: &[FrameRun<D>]) -> usize {
+fn remaining_bytes<D: Disk>(max_bytes: usize, runs: &[FrameRun<D>]) -> usize {
     max_bytes.saturating_sub(len_of(runs))
 }
 

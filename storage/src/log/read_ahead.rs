@@ -34,7 +34,7 @@ impl<D: Disk> Log<D> {
         let mut ahead = 0;
         while ahead < window && next < self.written_end() && !self.is_in_tail(next) {
             let Some(mut block_range) = self.block_range(next) else {
-                return self.index_ahead(spawner, next);
+                return self.prefetch_index(spawner, next);
             };
             if !cache.is_cached_or_loading(block_range.key, block_range.span.end) {
                 // Read a whole stretch even if it extends past the window, so that the device gets
@@ -52,10 +52,10 @@ impl<D: Disk> Log<D> {
                 spawner(Box::pin(load));
             }
             ahead += block_range.len();
-            let Some(behind) = self.behind(&block_range) else {
+            let Some(next_offset) = self.behind(&block_range) else {
                 return;
             };
-            next = behind;
+            next = next_offset;
         }
     }
 
@@ -68,21 +68,21 @@ impl<D: Disk> Log<D> {
         // Errors are ignored here; the reader encounters and reports them itself.
         if let Ok(Some(stretch)) = self.load(&block_range).await {
             stretch.ahead.set(Some(leave));
-            loading.done(Rc::new(stretch));
+            loading.complete(Rc::new(stretch));
         }
     }
 
     /// Loads the index of the segment that contains `next` in the background. At most one such load
     /// runs at a time.
-    fn index_ahead(&self, spawner: &Spawner, next: Offset) {
-        if self.shared.index_comes.replace(true) {
+    fn prefetch_index(&self, spawner: &Spawner, next: Offset) {
+        if self.shared.is_prefetching_index.replace(true) {
             return;
         }
         let log = self.clone();
         spawner(Box::pin(async move {
             // The reader reports any error itself.
             let _ = log.ensure_index(next).await;
-            log.shared.index_comes.set(false);
+            log.shared.is_prefetching_index.set(false);
         }));
     }
 }

@@ -58,12 +58,12 @@ impl<D: Disk> Log<D> {
         let draining = DrainRequest::new(self);
         // A latched log is reported below.
         let _ = self.confirm_last_write().await;
-        if self.keep_hole().await? {
-            self.shared.state.borrow_mut().has_hole = false;
+        if self.preserve_gap().await? {
+            self.shared.state.borrow_mut().has_gap = false;
         }
-        let _alone = (
+        let _guards = (
             self.without_compaction().await,
-            self.shared.device.enter().await,
+            self.shared.device_gate.enter().await,
             self.shared.changes.enter().await,
         );
         self.begin_repair(|end| end).await?;
@@ -74,24 +74,27 @@ impl<D: Disk> Log<D> {
             .rebuild_segments(source, Unavailable::Abort, &mut copied)
             .await;
         if copied.is_empty() {
-            self.end_truncating();
+            self.end_truncation();
             return Ok(rebuilt.map(|()| None)?);
         }
-        let (before, suspects) = (self.latched(), self.shared.state.borrow().suspects.clone());
+        let (before, suspects) = (
+            self.latch_reason(),
+            self.shared.state.borrow().suspects.clone(),
+        );
         if let Err(error) = self.rerun_recovery(None).await {
             // The indexes in memory no longer describe the files.
             self.fail(&error.to_string());
-            self.end_truncating();
+            self.end_truncation();
             return Err(error.into());
         }
         for base in suspects.into_iter().filter(|it| !copied.contains_key(it)) {
-            self.suspect(base);
+            self.mark_suspect(base);
         }
         let offset = |latch| match latch {
             Some(Latch::Damaged { offset, .. }) => Some(offset),
             _ => None,
         };
-        let is_stuck = offset(self.latched()).is_some_and(|it| Some(it) <= offset(before));
+        let is_stuck = offset(self.latch_reason()).is_some_and(|it| Some(it) <= offset(before));
         Ok((!is_stuck).then(|| copied.values().sum()))
     }
 
@@ -112,14 +115,14 @@ impl<D: Disk> Log<D> {
             damaged.extend(self.unreached_damage().await?);
         }
         for (base, end) in damaged.into_iter().rev() {
-            let temporary = dir.join(clean_name(base));
-            let file = self.create_temporary(&temporary).await?;
+            let temp_path = dir.join(clean_name(base));
+            let file = self.create_temporary(&temp_path).await?;
             let built = SegmentBuilder::new(self, source, unavailable, file, base)
                 .build(end)
                 .await;
             let Ok(Some((first, bytes))) = built else {
                 // Recovery removes a file that remains.
-                let _ = disk.remove_file(&temporary).await;
+                let _ = disk.remove_file(&temp_path).await;
                 built?;
                 match unavailable {
                     Unavailable::Abort => break,
@@ -135,7 +138,7 @@ impl<D: Disk> Log<D> {
                 )
                 .await?;
             }
-            disk.rename(&temporary, &self.path(first)).await?;
+            disk.rename(&temp_path, &self.path(first)).await?;
             copied.insert(base, bytes);
             disk.sync_dir(dir).await?;
             if first < base && self.segment_files().await?.contains(&base) {
@@ -148,7 +151,7 @@ impl<D: Disk> Log<D> {
     /// Returns the base and end offsets of the damaged or missing segments.
     async fn damaged_segments(&self) -> Result<BTreeMap<Offset, Offset>, DiskError> {
         let files = self.segment_files().await?;
-        let (mut damaged, last, place) = {
+        let (mut damaged, last, written_segment) = {
             let state = self.shared.state.borrow();
             let suspects = state.segments.iter().filter(|it| {
                 state.suspects.contains(&it.base)
@@ -162,12 +165,12 @@ impl<D: Disk> Log<D> {
             )
         };
         if self.is_partly_recovered() {
-            let end = match files.into_iter().find(|it| *it > place) {
+            let end = match files.into_iter().find(|it| *it > written_segment) {
                 Some(next) => next,
-                None => self.end_of_last_file(place).await?,
+                None => self.end_of_last_file(written_segment).await?,
             };
-            if end > place || self.check_readable().await.is_err() {
-                damaged.insert(place, end);
+            if end > written_segment || self.check_readable().await.is_err() {
+                damaged.insert(written_segment, end);
             }
         } else if let Some(last) = last.filter(|it| !it.is_sealed() && it.end > it.base) {
             let (storage, seed) = (&self.shared.storage, self.shared.id.checksum_seed());
@@ -189,8 +192,12 @@ impl<D: Disk> Log<D> {
             return Ok(damaged);
         }
         let files = self.segment_files().await?;
-        let place = self.shared.state.borrow().appender.written().segment;
-        for (at, &base) in files.iter().enumerate().filter(|(_, it)| **it > place) {
+        let written_segment = self.shared.state.borrow().appender.written().segment;
+        for (at, &base) in files
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| **it > written_segment)
+        {
             let end = match files.get(at + 1) {
                 Some(next) => *next,
                 None => self.end_of_last_file(base).await?,
@@ -281,8 +288,8 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
             }
             self.add(&frame).await?;
         }
-        let mut later = self.log.intact_frames(end).await?;
-        let following = later.next().await?.map(|it| *it.header());
+        let mut later_frames = self.log.intact_frames(end).await?;
+        let following = later_frames.next().await?.map(|it| *it.header());
         let following = following
             .filter(|it| it.base_offset == end)
             .map(|it| it.leader_epoch);
@@ -308,15 +315,18 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
     ) -> Result<bool, DiskError> {
         while self.next < end {
             let (start, last) = (self.next, Offset(end.0 - 1));
-            let upper = self.log.epoch_at(last).map(|epoch| (last, epoch));
-            let upper = upper.or(following.map(|epoch| (end, epoch)));
+            let upper_anchor = self.log.epoch_at(last).map(|epoch| (last, epoch));
+            let upper_anchor = upper_anchor.or(following.map(|epoch| (end, epoch)));
             let lower = start.0.checked_sub(1).map(Offset).zip(self.last_epoch());
-            let attempts = match (upper, self.unavailable) {
-                (Some(_), Unavailable::Abort) => vec![(upper, Replicas::Any)],
+            let attempts = match (upper_anchor, self.unavailable) {
+                (Some(_), Unavailable::Abort) => vec![(upper_anchor, Replicas::Any)],
                 (None, Unavailable::Abort) => vec![(lower, Replicas::Complete)],
                 // The later frames may never have reached another replica.
                 (_, Unavailable::LeaveGap) => {
-                    vec![(upper.or(lower), Replicas::Any), (lower, Replicas::Any)]
+                    vec![
+                        (upper_anchor.or(lower), Replicas::Any),
+                        (lower, Replicas::Any),
+                    ]
                 }
             };
             for (anchor, replicas) in attempts {
@@ -330,7 +340,7 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
                             replicas,
                         )
                         .await?;
-                    self.add_copy(&copy, end, upper.map(|(_, epoch)| epoch))
+                    self.add_copy(&copy, end, upper_anchor.map(|(_, epoch)| epoch))
                         .await?;
                 }
             }
@@ -366,7 +376,12 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
                 self.last_epoch().unwrap_or_default(),
                 self.log.shared.state.borrow().clock,
             );
-            for frame in frames::each(&filler::over(self.next..deleted_end, epoch, now, seed)) {
+            for frame in frames::iter_frames(&filler::covering_frames(
+                self.next..deleted_end,
+                epoch,
+                now,
+                seed,
+            )) {
                 self.add(&Frame::check_stored(frame, seed).expect("the frame was just built"))
                     .await?;
             }
@@ -399,8 +414,8 @@ impl<'a, D: Disk> SegmentBuilder<'a, D> {
                 break;
             }
             // The log start offset can be inside a batch.
-            let begins_log = self.previous.is_none() && self.next == self.log.ends().stored;
-            if next <= end && (base == self.next || begins_log) {
+            let is_log_start = self.previous.is_none() && self.next == self.log.ends().stored;
+            if next <= end && (base == self.next || is_log_start) {
                 self.base = self.base.min(base);
                 self.add(&frame).await?;
             } else if header.record_count == 0 {

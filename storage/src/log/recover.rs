@@ -11,7 +11,7 @@ mod skip_damage;
 
 use super::repair::Scanned;
 use super::seal::SegmentEnd;
-use super::set_aside::SetAside;
+use super::set_aside::TruncationBackup;
 use super::state::Recovered;
 use super::unreadable::PartialRead;
 use crate::Latch;
@@ -19,7 +19,7 @@ use crate::appender::{Appender, LogPosition};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::footer::Footer;
 use crate::layout::{START_FILE, segment_name};
-use crate::lost_file::Lost;
+use crate::lost_file::LostRange;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers::{self, Producers};
@@ -57,18 +57,18 @@ struct Recovery<'a, D: Disk> {
     has_lost_start: bool,
     last_file_len: u64,
     /// The start of the last write with a valid frame in the most recently scanned segment.
-    sound_write: (Offset, Position),
+    last_valid_write: (Offset, Position),
     /// If set, damage is skipped instead of latching the log.
     repair_plan: Option<RepairPlan>,
     /// The skipped ranges.
-    lost: Vec<Lost>,
+    lost: Vec<LostRange>,
     has_lost_file: bool,
     has_checkpoint: bool,
     /// The end of the active segment according to its checkpoint.
     checkpoint_end: Offset,
     /// The offsets of the [start markers](crate::layout::START_MARKER_SUFFIX).
     start_markers: Vec<Offset>,
-    set_aside: Vec<SetAside>,
+    backups: Vec<TruncationBackup>,
     /// Whether the directory has no entries.
     is_empty: bool,
     report: RecoveryReport,
@@ -98,14 +98,14 @@ pub(crate) async fn recover<D: Disk>(
         start_agrees: None,
         has_lost_start: false,
         last_file_len: 0,
-        sound_write: (Offset::ZERO, Position::ZERO),
+        last_valid_write: (Offset::ZERO, Position::ZERO),
         repair_plan,
         lost: Vec::new(),
         has_lost_file: false,
         has_checkpoint: false,
         checkpoint_end: Offset::ZERO,
         start_markers: Vec::new(),
-        set_aside: Vec::new(),
+        backups: Vec::new(),
         is_empty: false,
         report: RecoveryReport::default(),
     };
@@ -155,7 +155,7 @@ impl<D: Disk> Recovery<'_, D> {
             Err(error) => {
                 read_error.map_or(Ok(()), Err)?;
                 self.has_lost_start = true;
-                self.note(format!(
+                self.add_note(format!(
                     "{} is damaged ({error}): deleted records may reappear",
                     path.display()
                 ));
@@ -173,14 +173,14 @@ impl<D: Disk> Recovery<'_, D> {
         let mut state = Some(self.state_at_first()?);
         let mut n = 0;
         while n < self.segments.len() {
-            if let Some(known) = footers.remove(&n) {
-                state = Some(known);
+            if let Some(replay_state) = footers.remove(&n) {
+                state = Some(replay_state);
             } else if self.segments[n].is_sealed() {
                 state = None;
             } else {
-                let known = state.take().expect("needed_footers has loaded the footer");
-                self.repair_segment(n, &known).await?;
-                state = Some(self.scan_segment(n, known).await?);
+                let replay_state = state.take().expect("needed_footers has loaded the footer");
+                self.repair_segment(n, &replay_state).await?;
+                state = Some(self.scan_segment(n, replay_state).await?);
             }
             n += 1;
         }
@@ -260,7 +260,7 @@ impl<D: Disk> Recovery<'_, D> {
         let mut segment = Segment::new(base, self.now);
         segment.has_file = true;
         let mut log_start = Offset::ZERO;
-        let (mut write, mut sound_write) = ((base, Position::ZERO), (base, Position::ZERO));
+        let (mut write, mut last_valid_write) = ((base, Position::ZERO), (base, Position::ZERO));
         let scanned = self
             .storage
             .scan_readable(&file, self.seed, base, limit, |at, item| match item {
@@ -273,7 +273,7 @@ impl<D: Disk> Recovery<'_, D> {
                     if segment.end == base {
                         segment.created = frame.append_timestamp;
                     }
-                    sound_write = write;
+                    last_valid_write = write;
                     segment.add_frame(at, frame);
                     epochs.assign(frame.epoch, frame.base);
                     if let Some(aborted) = producers.follow(frame) {
@@ -288,7 +288,7 @@ impl<D: Disk> Recovery<'_, D> {
             .await?;
         self.report.scanned += scanned.scanner.position().0;
         self.log_start_seen = self.log_start_seen.max(log_start);
-        self.sound_write = sound_write;
+        self.last_valid_write = last_valid_write;
         self.last_file_len = scanned.file_len;
         let role = self.role_of(n);
         self.segments[n] = segment;
@@ -303,7 +303,7 @@ impl<D: Disk> Recovery<'_, D> {
             self.finding(&file, role, &scanned, truncation).await?
         };
         drop(file);
-        self.act(n, &finding, &epochs, &producers).await?;
+        self.apply_finding(n, &finding, &epochs, &producers).await?;
         Ok((epochs, producers))
     }
 
@@ -314,21 +314,21 @@ impl<D: Disk> Recovery<'_, D> {
         scanned: &Scanned,
         truncation: Truncation,
     ) -> Result<Finding, DiskError> {
-        let mut beyond = self
+        let mut trailing = self
             .storage
             .examine_remainder(file, self.seed, &scanned.scanner)
             .await?;
-        beyond.is_unreadable |= scanned.read_error.is_some();
+        trailing.is_unreadable |= scanned.read_error.is_some();
         Ok(Finding {
             role,
             expected: scanned.scanner.expected(),
             stop: scanned.stop.clone(),
-            beyond,
+            trailing,
             truncation,
         })
     }
 
-    async fn act(
+    async fn apply_finding(
         &mut self,
         n: usize,
         finding: &Finding,
@@ -341,11 +341,11 @@ impl<D: Disk> Recovery<'_, D> {
             Decision::Cut => self.cut(n).await,
             Decision::Reseal => self.reseal(n, epochs, producers).await,
             Decision::Reject => {
-                let reason = match finding.beyond.is_unreadable {
+                let reason = match finding.trailing.is_unreadable {
                     true => "a block cannot be read".to_owned(),
                     false => finding.stop.to_string(),
                 };
-                self.reject(n, end, data_end, &reason);
+                self.latch_on_damage(n, end, data_end, &reason);
                 Ok(())
             }
         }
@@ -353,15 +353,15 @@ impl<D: Disk> Recovery<'_, D> {
 
     async fn cut(&mut self, n: usize) -> Result<(), DiskError> {
         if is_planted(Planted::WrongTruncation) && self.start.truncate_to.is_none() {
-            let (offset, position) = self.sound_write;
+            let (offset, position) = self.last_valid_write;
             self.segments[n].roll_back(offset, position);
         }
         let (base, end) = (self.segments[n].base, self.segments[n].data_end);
         let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
-        let tail = self.storage.tail_of(&file, end).await?;
+        let tail = self.storage.read_tail_block(&file, end).await?;
         self.storage.cut(&file, end, &tail).await?;
         self.report.cut = Some(end.0);
-        self.note(format!(
+        self.add_note(format!(
             "{}: truncated at {end}; the removed data was not yet durable",
             segment_name(base)
         ));
@@ -389,7 +389,7 @@ impl<D: Disk> Recovery<'_, D> {
         let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
         end.write(self.storage, &file).await?;
         self.report.rebuilt_footers += 1;
-        self.note(format!(
+        self.add_note(format!(
             "{}: the footer was damaged and has been rebuilt",
             segment_name(base)
         ));
@@ -397,9 +397,9 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Handles damage to acknowledged data: the log ends before it and becomes read-only.
-    fn reject(&mut self, n: usize, offset: Offset, position: Position, reason: &str) {
+    fn latch_on_damage(&mut self, n: usize, offset: Offset, position: Position, reason: &str) {
         let file = segment_name(self.segments[n].base);
-        self.note(format!(
+        self.add_note(format!(
             "{file}: damaged at {position}, offset {offset}: {reason}"
         ));
         self.report.damaged_at = Some(offset);
@@ -444,13 +444,13 @@ impl<D: Disk> Recovery<'_, D> {
             log_start,
             deleted: self.start.deleted,
             tier: self.start.tier,
-            stated_start: self.has_lost_start.then_some(declared_start),
+            declared_start: self.has_lost_start.then_some(declared_start),
             generation: self.start.generation,
             // When damage is being skipped, continue without knowing the generation.
             has_lost_generation: self.has_lost_start && self.repair_plan.is_none(),
             latch: self.damage,
             lost: self.lost,
-            set_aside: self.set_aside,
+            backups: self.backups,
             space: Space::of_file(self.last_file_len),
         };
         self.report
@@ -543,7 +543,7 @@ impl<D: Disk> Recovery<'_, D> {
             ));
         }
         let file = self.open(last.base, OpenMode::Read).await?;
-        let tail = self.storage.tail_of(&file, last.data_end).await?;
+        let tail = self.storage.read_tail_block(&file, last.data_end).await?;
         let position = LogPosition {
             segment: last.base,
             position: last.data_end,
@@ -559,7 +559,7 @@ impl<D: Disk> Recovery<'_, D> {
             .await
     }
 
-    fn note(&mut self, note: String) {
+    fn add_note(&mut self, note: String) {
         self.report.notes.push(note);
     }
 }

@@ -15,7 +15,7 @@ impl<D: Disk> CacheLoan<D> {
     /// Returns the bytes that remote data may use.
     #[must_use]
     pub fn limit(&self) -> usize {
-        self.0.lendable()
+        self.0.remote_limit()
     }
 
     /// Signals that a larger cache would help. A cache with a fixed size does not grow.
@@ -25,7 +25,7 @@ impl<D: Disk> CacheLoan<D> {
 
     /// Sets the bytes in use, and evicts local blocks to make room for them.
     pub fn set(&self, bytes: usize) {
-        self.0.lend(bytes);
+        self.0.set_remote_bytes(bytes);
     }
 }
 
@@ -62,7 +62,7 @@ impl<D: Disk> Log<D> {
                 base: block.base,
                 next: block.next,
             };
-            let Some(part) = run.part(
+            let Some(part) = run.slice(
                 block.page.as_ref(),
                 range.start,
                 range.end,
@@ -82,7 +82,7 @@ impl<D: Disk> Log<D> {
                 break;
             }
         }
-        self.beginning_at(range.start, runs)
+        self.trim_start(range.start, runs)
     }
 
     /// Like [`Log::find_timestamp`], but searches `runs` from the offset `from`.
@@ -94,7 +94,9 @@ impl<D: Disk> Log<D> {
         from: Offset,
     ) -> Option<(Offset, Timestamp)> {
         let mut scratch = Decompressor::new();
-        let mut frames = runs.iter().flat_map(|run| frames::each(run.as_bytes()));
+        let mut frames = runs
+            .iter()
+            .flat_map(|run| frames::iter_frames(run.as_bytes()));
         frames.find_map(|frame| self.first_in_frame(frame, timestamp, from, &mut scratch))
     }
 }

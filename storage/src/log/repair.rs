@@ -17,11 +17,11 @@ use std::path::Path;
 /// The read size of a scan, large enough for full device throughput.
 const SCAN_READ_LEN: usize = 1 << 20;
 
-/// Returns a read size of at most `max` for the `left` remaining bytes, so that a small log uses a
+/// Returns a read size of at most `max` for the `remaining` remaining bytes, so that a small log uses a
 /// small buffer.
-fn read_len(max: usize, left: u64) -> usize {
-    let left = usize::try_from(left).unwrap_or(max);
-    left.clamp(1, max).next_multiple_of(BLOCK_LEN)
+fn read_len(max: usize, remaining: u64) -> usize {
+    let remaining = usize::try_from(remaining).unwrap_or(max);
+    remaining.clamp(1, max).next_multiple_of(BLOCK_LEN)
 }
 
 /// The result of scanning a segment.
@@ -107,7 +107,7 @@ impl<D: Disk> Shared<D> {
                     visit(at, &item);
                     continue;
                 }
-                Step::Need(_) => {
+                Step::NeedBytes(_) => {
                     window.drain(..from);
                     let len = read_len(SCAN_READ_LEN, file_len.saturating_sub(read_to));
                     let read = self.read_partial(file, read_to, len).await?;
@@ -136,22 +136,22 @@ impl<D: Disk> Shared<D> {
         from: &Scanner,
     ) -> Result<TrailingData, DiskError> {
         const { assert!(TrailingData::OVERLAP <= BLOCK_LEN) };
-        let (len, mut beyond) = (file.len().await?, TrailingData::default());
+        let (len, mut trailing) = (file.len().await?, TrailingData::default());
         let mut at = from.position().block_floor();
         while at.0 < len {
-            let wanted = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);
-            let PartialRead { page, error } = self.read_partial(file, at.0, wanted).await?;
-            beyond.is_unreadable |= error.is_some();
+            let chunk_len = read_len(SCAN_READ_LEN + BLOCK_LEN, len - at.0);
+            let PartialRead { page, error } = self.read_partial(file, at.0, chunk_len).await?;
+            trailing.is_unreadable |= error.is_some();
             let skip = if at < from.position() {
                 from.position().in_block()
             } else {
                 0
             };
             let bytes = page.as_ref().get(skip..).unwrap_or_default();
-            beyond.inspect(bytes, at.plus(skip), seed, from.expected());
+            trailing.inspect(bytes, at.plus(skip), seed, from.expected());
             at = at.plus(SCAN_READ_LEN);
         }
-        Ok(beyond)
+        Ok(trailing)
     }
 
     /// Finds the first item after a stopped scan that can continue the log, and returns its
@@ -166,7 +166,7 @@ impl<D: Disk> Shared<D> {
         end: Option<Offset>,
     ) -> Result<Option<(Position, Offset)>, DiskError> {
         let (len, from) = (file.len().await?, stopped.position());
-        let begins_write = !stopped.is_in_write();
+        let is_write_start = !stopped.is_in_write();
         let mut at = from.block_floor();
         while at.0 < len {
             let page = file.read_at(at.0, SCAN_READ_LEN + BLOCK_LEN).await?;
@@ -184,8 +184,12 @@ impl<D: Disk> Shared<D> {
                 let continues = candidate.base >= stopped.expected()
                     && candidate.epoch >= min
                     && end.is_none_or(|end| candidate.next <= end)
-                    && Damage::fits(position.since(from), &offsets, begins_write);
-                if continues && self.is_whole(file, seed, position, candidate.len).await? {
+                    && Damage::fits(position.since(from), &offsets, is_write_start);
+                if continues
+                    && self
+                        .is_valid_item(file, seed, position, candidate.len)
+                        .await?
+                {
                     return Ok(Some((position, candidate.base)));
                 }
             }
@@ -196,7 +200,7 @@ impl<D: Disk> Shared<D> {
 
     /// Whether the frame of `len` bytes at `at` is valid. A length of 0 means a write header, which
     /// is already validated.
-    async fn is_whole(
+    async fn is_valid_item(
         &self,
         file: &D::File,
         seed: u32,
@@ -214,7 +218,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Reads the device block that contains `end`, up to `end`.
-    pub(crate) async fn tail_of(
+    pub(crate) async fn read_tail_block(
         &self,
         file: &D::File,
         end: Position,
@@ -256,7 +260,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Runs the [`crate::LayoutUpgrade`], if there is one.
-    pub(crate) async fn raise_layout(&self, is_held: bool) -> Result<(), DiskError> {
+    pub(crate) async fn upgrade_layout(&self, is_held: bool) -> Result<(), DiskError> {
         let Some(upgrade) = self.before_tiering.borrow().clone() else {
             return Ok(());
         };
@@ -277,7 +281,7 @@ impl<D: Disk> Shared<D> {
     ) -> Result<(), DiskError> {
         let new = dir.join(NEW_START_FILE);
         if let Some(tier) = content.tier {
-            self.raise_layout(tier.is_held).await?;
+            self.upgrade_layout(tier.is_held).await?;
         }
         match self.disk.remove_file(&new).await {
             Err(error) if !error.is_not_found() => return Err(error),

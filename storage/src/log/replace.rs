@@ -2,7 +2,7 @@
 //! other. The crash-safety argument in `storage/FORMAT.md` depends on the order of these steps.
 
 use super::Log;
-use super::compact::{EarlyExit, Work};
+use super::compact::{EarlyExit, PassState};
 use super::seal::SegmentEnd;
 use crate::compaction::{Compacted, FrameCleaner, RewriteContext, Rewriter};
 use crate::disk::{Disk, DiskError, Durability, File, OpenMode};
@@ -24,7 +24,7 @@ impl<D: Disk> Log<D> {
     pub(super) async fn rewrite(
         &self,
         sources: &[Segment],
-        work: &mut Work,
+        work: &mut PassState,
         done: &mut Compacted,
     ) -> Result<usize, EarlyExit> {
         let name = self.shared.dir.join(clean_name(sources[0].base));
@@ -36,14 +36,14 @@ impl<D: Disk> Log<D> {
                 let replaced = self.replace(&sources[..count], segment.clone(), work).await;
                 replaced.map(|()| (count, segment, removed))
             }
-            Err(halt) => Err(halt),
+            Err(early_exit) => Err(early_exit),
         };
         let (count, segment, removed) = match written {
             Ok(written) => written,
-            Err(halt) => {
+            Err(early_exit) => {
                 // If the removal also fails, the next pass or recovery removes the file.
                 let _ = disk.remove_file(&name).await;
-                return Err(halt);
+                return Err(early_exit);
             }
         };
         done.segments_before += count;
@@ -72,7 +72,7 @@ impl<D: Disk> Log<D> {
         &self,
         file: &D::File,
         sources: &[Segment],
-        work: &mut Work,
+        work: &mut PassState,
     ) -> Result<(usize, Segment, u64), EarlyExit> {
         let (header_state, limit) = {
             let state = self.shared.state.borrow();
@@ -92,18 +92,23 @@ impl<D: Disk> Log<D> {
             read += source.data_end.0;
             // Save a checkpoint in case this source retains more than expected. Data already
             // written for it is then overwritten or truncated.
-            let before = || (rewriter.clone(), work.sieve.at_rest().unfinished.clone());
-            let without = (count > 0).then(before);
-            let mut walk = self.walk(source).await?;
-            while let Some(frame) = walk.next().await? {
-                let left = self
-                    .process_frame(&frame, &mut work.sieve, FrameCleaner::pass)
+            let before = || {
+                (
+                    rewriter.clone(),
+                    work.cleaner.idle_processor().open_transactions.clone(),
+                )
+            };
+            let rollback_point = (count > 0).then(before);
+            let mut cursor = self.segment_cursor(source).await?;
+            while let Some(frame) = cursor.next().await? {
+                let filtered = self
+                    .process_frame(&frame, &mut work.cleaner, FrameCleaner::pass)
                     .await?;
-                rewriter.add(&frame, &left, &work.batches);
+                rewriter.add(&frame, &filtered, &work.batches);
                 if rewriter.len() > limit
-                    && let Some(without) = without
+                    && let Some(rollback_point) = rollback_point
                 {
-                    (rewriter, work.sieve.at_rest().unfinished) = without;
+                    (rewriter, work.cleaner.idle_processor().open_transactions) = rollback_point;
                     break 'sources;
                 }
                 if let Some(blocks) = rewriter.take(WRITE_LEN) {
@@ -119,7 +124,7 @@ impl<D: Disk> Log<D> {
             segment.end == last.end,
             "a log that is compacted has no gaps"
         );
-        let closing = self.closing_of(last).await?;
+        let closing = self.read_closing_state(last).await?;
         let Stage::Sealed { sealed_at, .. } = last.stage else {
             panic!("only sealed segments are compacted");
         };
@@ -153,19 +158,19 @@ impl<D: Disk> Log<D> {
         &self,
         sources: &[Segment],
         new: Segment,
-        work: &Work,
+        work: &PassState,
     ) -> Result<(), EarlyExit> {
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         // Retention may have deleted the first sources.
         if !sources
             .iter()
             .all(|source| self.is_current(self.key_of(source)))
         {
-            return Err(EarlyExit::BrokenOff);
+            return Err(EarlyExit::Interrupted);
         }
         // A replica that needs tombstones of this segment has subscribed meanwhile.
         if self.shared.tombstones_from.get() < work.tombstones_from.min(new.end) {
-            return Err(EarlyExit::BrokenOff);
+            return Err(EarlyExit::Interrupted);
         }
         let (storage, base, end) = (&self.shared.storage, new.base, new.end);
         let merged = sources[1..].iter().map(|source| source.base);
@@ -189,10 +194,10 @@ impl<D: Disk> Log<D> {
         self.shared.watch.notify();
         renamed?;
         // Later reads must not return the removed records from the caches.
-        self.shared.tail.borrow_mut().forget_below(end);
+        self.shared.tail.borrow_mut().evict_below(end);
         for source in sources {
             storage.files.close(self.key_of(source));
-            storage.cache.forget_segment(self.key_of(source));
+            storage.cache.evict_segment(self.key_of(source));
         }
         // Sync before newer segments are rewritten, so that a crash cannot restore records that
         // their tombstones deleted.
@@ -227,10 +232,11 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Estimates a segment's size after `more` input bytes, if they are retained at the same ratio as
+/// Estimates a segment's size after `additional` input bytes, if they are retained at the same ratio as
 /// `written` to `read`.
-fn expected_len(written: u64, read: u64, more: u64) -> u64 {
-    let stays = u128::from(written) * u128::from(more) / u128::from(read.max(1));
+fn expected_len(written: u64, read: u64, additional: u64) -> u64 {
+    let retained = u128::from(written) * u128::from(additional) / u128::from(read.max(1));
     written
-        + u64::try_from(stays).expect("the output is at most slightly larger than the input file")
+        + u64::try_from(retained)
+            .expect("the output is at most slightly larger than the input file")
 }

@@ -108,18 +108,20 @@ impl<D: Disk> Log<D> {
         &self,
         from: Offset,
         max_bytes: usize,
-        below: Offset,
+        end_offset: Offset,
     ) -> Result<Vec<FrameRun<D>>, ReadError> {
         let range = |state: &State<D>| state.stored_start()..state.streamable_range_end();
-        let runs = match self.read_up_to(range, from, max_bytes, below).await {
+        let runs = match self.read_up_to(range, from, max_bytes, end_offset).await {
             Err(error @ ReadError::Damaged { .. }) => {
-                let below = below.min(self.shared.state.borrow().streamable_range_end());
-                let runs = self.read_beside_damage(from, max_bytes, below).await;
+                let end_offset = end_offset.min(self.shared.state.borrow().streamable_range_end());
+                let runs = self
+                    .read_from_damaged_block(from, max_bytes, end_offset)
+                    .await;
                 runs.filter(|runs| !runs.is_empty()).ok_or(error)?
             }
             runs => runs?,
         };
-        Ok(self.beginning_at(from, runs))
+        Ok(self.trim_start(from, runs))
     }
 
     /// Returns whether the frame that contains `offset` is in the tail cache or an append buffer,
@@ -139,8 +141,8 @@ impl<D: Disk> Log<D> {
 
     /// Prevents retention from deleting records at or above `offset`, so that uncommitted records
     /// never expire.
-    pub fn keep_from(&self, offset: Offset) {
-        self.shared.state.borrow_mut().keep_from = offset;
+    pub fn retain_from(&self, offset: Offset) {
+        self.shared.state.borrow_mut().retain_from = offset;
     }
 
     /// Limits compaction to offsets below `offset`, the committed end. An uncommitted record may be
@@ -154,13 +156,13 @@ impl<D: Disk> Log<D> {
 
     /// Makes compaction keep tombstones and transaction markers at or above `offset`, because
     /// another replica still has to copy them. A pass that began with a higher bound is abandoned.
-    pub fn keep_tombstones_from(&self, offset: Offset) {
+    pub fn retain_tombstones_from(&self, offset: Offset) {
         self.shared.tombstones_from.set(offset);
     }
 
-    /// Returns the bound of [`Log::keep_tombstones_from`].
+    /// Returns the bound of [`Log::retain_tombstones_from`].
     #[must_use]
-    pub fn tombstones_kept_from(&self) -> Offset {
+    pub fn tombstones_retained_from(&self) -> Offset {
         self.shared.tombstones_from.get()
     }
 

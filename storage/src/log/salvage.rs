@@ -44,18 +44,22 @@ impl<D: Disk> IntactFrames<D> {
     pub(super) async fn next(&mut self) -> Result<Option<Frame<'_>>, DiskError> {
         while self.fill(FRAME_HEADER_LEN).await? {
             let mut step = FRAME_ALIGN;
-            if self.rest().starts_with(&WriteHeader::MAGIC.to_le_bytes())
-                && let Ok(write) = WriteHeader::parse(self.rest(), self.seed)
+            if self
+                .remaining()
+                .starts_with(&WriteHeader::MAGIC.to_le_bytes())
+                && let Ok(write) = WriteHeader::parse(self.remaining(), self.seed)
             {
                 self.confirmed = self.confirmed.max(write.durable_end);
-            } else if self.rest().starts_with(&FrameHeader::MAGIC.to_le_bytes())
-                && let Ok(header) = FrameHeader::parse(self.rest(), self.seed)
+            } else if self
+                .remaining()
+                .starts_with(&FrameHeader::MAGIC.to_le_bytes())
+                && let Ok(header) = FrameHeader::parse(self.remaining(), self.seed)
                 && self.fill(header.len()).await?
             {
                 // The records of a frame are never searched, because they can imitate frames.
                 step = header.len();
                 if header.next_offset() > self.expected
-                    && Frame::check_stored(self.rest(), self.seed).is_ok()
+                    && Frame::check_stored(self.remaining(), self.seed).is_ok()
                 {
                     let start = self.position.since(self.window_at);
                     self.position = self.position.plus(step);
@@ -70,7 +74,7 @@ impl<D: Disk> IntactFrames<D> {
 
     /// Reads until `len` bytes are available. Returns `false` if the file ends first.
     async fn fill(&mut self, len: usize) -> Result<bool, DiskError> {
-        while self.rest().len() < len {
+        while self.remaining().len() < len {
             let Some(file) = &self.file else {
                 return Ok(false);
             };
@@ -81,16 +85,16 @@ impl<D: Disk> IntactFrames<D> {
                 .read_partial(file, self.window_at.plus(self.window.len()).0, READ_LEN)
                 .await?
                 .page;
-            let passed = self.position.since(self.window_at).min(self.window.len());
-            self.window.drain(..passed);
-            self.window_at = self.window_at.plus(passed);
+            let consumed = self.position.since(self.window_at).min(self.window.len());
+            self.window.drain(..consumed);
+            self.window_at = self.window_at.plus(consumed);
             self.window.extend_from_slice(page.as_ref());
             self.file.take_if(|_| page.as_ref().len() < READ_LEN);
         }
         Ok(true)
     }
 
-    fn rest(&self) -> &[u8] {
+    fn remaining(&self) -> &[u8] {
         self.window
             .get(self.position.since(self.window_at)..)
             .unwrap_or_default()
@@ -105,7 +109,7 @@ impl<D: Disk> Log<D> {
     /// [`DiskError`]; the log may have the frames.
     pub async fn read_copy(&self, request: &CopyRequest) -> Result<Vec<u8>, DiskError> {
         let Range { start, end } = request.offsets;
-        if self.lost_at(start).is_some() {
+        if self.lost_range_at(start).is_some() {
             return Ok(Vec::new());
         }
         let end = end.min(self.shared.state.borrow().next_lost(start));
@@ -115,7 +119,7 @@ impl<D: Disk> Log<D> {
         };
         let matches = self.first_epoch(&copy) == Some(epoch)
             || match self.epoch_at(anchor) {
-                Some(known) => known == epoch,
+                Some(local_epoch) => local_epoch == epoch,
                 None => {
                     let anchor = anchor..Offset(anchor.0.saturating_add(1));
                     self.first_epoch(&self.read_intact(anchor).await?) == Some(epoch)
@@ -138,7 +142,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether recovery has stopped at damage, so that the log has not loaded its later frames.
     pub(super) fn is_partly_recovered(&self) -> bool {
-        matches!(self.latched(), Some(Latch::Damaged { .. }))
+        matches!(self.latch_reason(), Some(Latch::Damaged { .. }))
     }
 
     /// Returns the offsets and the size of each of the log's runs in the journal, in offset order.
@@ -151,20 +155,20 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the journal's intact frames that overlap `offsets`, in offset order and possibly with
-    /// gaps. It reads no further run once it has `enough` bytes.
+    /// gaps. It reads no further run once it has `target_bytes` bytes.
     pub(super) async fn journaled_frames(
         &self,
         offsets: Range<Offset>,
-        enough: usize,
+        target_bytes: usize,
     ) -> Result<VecDeque<(FrameHeader, Vec<u8>)>, DiskError> {
         let (id, mut found) = (self.shared.id, VecDeque::new());
         let Some(journal) = self.shared.storage.journal().filter(|it| it.has(id)) else {
             return Ok(found);
         };
         let (mut next, mut len) = (offsets.start, 0);
-        let _reading = journal.reading(id).await;
+        let _reading = journal.lock_for_read(id).await;
         for run in journal.runs_of(id, self.generation()) {
-            if run.run.next <= next || run.run.base >= offsets.end || len >= enough {
+            if run.run.next <= next || run.run.base >= offsets.end || len >= target_bytes {
                 continue;
             }
             let (page, range) = match journal.read(&run.frames).await {
@@ -237,10 +241,15 @@ impl<D: Disk> Log<D> {
             runs => runs.unwrap_or_default(),
         };
         let seed = self.shared.id.checksum_seed();
-        let is_wanted =
+        let is_in_range =
             |it: &&[u8]| FrameHeader::parse(it, seed).is_ok_and(|it| it.base_offset < offsets.end);
-        let all = runs.iter().flat_map(|run| frames::each(run.as_bytes()));
-        Ok(all.take_while(is_wanted).collect::<Vec<_>>().concat())
+        let all_frames = runs
+            .iter()
+            .flat_map(|run| frames::iter_frames(run.as_bytes()));
+        Ok(all_frames
+            .take_while(is_in_range)
+            .collect::<Vec<_>>()
+            .concat())
     }
 
     async fn read_from_file(&self, offsets: Range<Offset>) -> Result<Vec<u8>, DiskError> {

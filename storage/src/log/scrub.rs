@@ -46,7 +46,7 @@ impl<D: Disk> Log<D> {
             .filter_map(|it| segment_base(&it.name));
         let is_missing = bases.find(|base| *base >= key.base) > Some(key.base);
         let is_stable = self.shared.state.borrow().truncating.is_none() && !self.is_latched();
-        if is_missing && is_stable && self.is_current(key) && self.suspect(key.base) {
+        if is_missing && is_stable && self.is_current(key) && self.mark_suspect(key.base) {
             let path = self.path(key.base);
             tracing::error!(log = %self.name(), path = %path.display(), "a segment is missing");
         }

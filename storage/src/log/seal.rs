@@ -155,7 +155,7 @@ impl<D: Disk> Log<D> {
         state.appender.sealed_before(next);
         drop(state);
         let is_outgrown = self.expired().segments > 0;
-        self.shared.state.borrow_mut().is_outgrown = is_outgrown;
+        self.shared.state.borrow_mut().exceeds_retention_size = is_outgrown;
         Ok(())
     }
 
@@ -206,11 +206,11 @@ impl<D: Disk> Log<D> {
     pub(super) async fn recycle(&self, segment: &Segment) -> Result<(), DiskError> {
         let storage = &self.shared.storage;
         let in_use = storage.files.close(self.key_of(segment));
-        storage.cache.forget_segment(self.key_of(segment));
+        storage.cache.evict_segment(self.key_of(segment));
         let (path, len) = (self.path(segment.base), segment.bytes());
-        let room = storage.recycled_bytes.get() + len <= storage.limits.recycled_bytes;
-        let is_wanted = self.shared.state.borrow().spares.is_empty();
-        if in_use || !room || !is_wanted {
+        let fits_budget = storage.recycled_bytes.get() + len <= storage.limits.recycled_bytes;
+        let needs_spare = self.shared.state.borrow().spares.is_empty();
+        if in_use || !fits_budget || !needs_spare {
             return storage.disk.remove_file(&path).await;
         }
         let name = spare_name(segment.base);

@@ -52,10 +52,10 @@ impl ProducerInput<'_> {
         }
     }
 
-    /// Copies the input into `room`, which must have the frame's length, and validates it there.
+    /// Copies the input into `buffer`, which must have the frame's length, and validates it there.
     pub(crate) fn check<'r>(
         self,
-        room: &'r mut [u8],
+        buffer: &'r mut [u8],
         seed: u32,
         limits: &ProduceLimits,
         now: Timestamp,
@@ -64,12 +64,12 @@ impl ProducerInput<'_> {
         let terms = terms.transactions();
         match self {
             Self::Frame(chunks) => {
-                gather(room, chunks);
-                ProducedFrame::check_with(room, seed, limits, now, terms)
+                gather(buffer, chunks);
+                ProducedFrame::check_with(buffer, seed, limits, now, terms)
             }
             Self::Batch(chunks) => {
-                let batch_len = gather(&mut room[FRAME_HEADER_LEN..], chunks);
-                ProducedFrame::check_batch_with(room, batch_len, seed, limits, now, terms)
+                let batch_len = gather(&mut buffer[FRAME_HEADER_LEN..], chunks);
+                ProducedFrame::check_batch_with(buffer, batch_len, seed, limits, now, terms)
             }
         }
     }
@@ -80,11 +80,11 @@ fn len_of(chunks: &[Bytes]) -> usize {
     chunks.iter().map(Bytes::len).sum()
 }
 
-/// Copies the chunks into `room`, which must be large enough, and returns their total size.
-fn gather(room: &mut [u8], chunks: &[Bytes]) -> usize {
+/// Copies the chunks into `buffer`, which must be large enough, and returns their total size.
+fn gather(buffer: &mut [u8], chunks: &[Bytes]) -> usize {
     let mut at = 0;
     for chunk in chunks {
-        room[at..at + chunk.len()].copy_from_slice(chunk);
+        buffer[at..at + chunk.len()].copy_from_slice(chunk);
         at += chunk.len();
     }
     at

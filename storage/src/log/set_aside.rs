@@ -15,7 +15,7 @@ const TEMPORARY_FILE: &str = "set-aside.clean";
 
 /// A file with truncated records in a log's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SetAside {
+pub struct TruncationBackup {
     /// The first offset.
     pub from: Offset,
     /// The offset after the last record.
@@ -27,7 +27,7 @@ pub struct SetAside {
     pub is_committed: bool,
 }
 
-impl SetAside {
+impl TruncationBackup {
     /// Parses a file name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
@@ -62,38 +62,38 @@ impl<D: Disk> Log<D> {
         &self,
         from: Offset,
         is_committed: bool,
-    ) -> Result<Option<SetAside>, DiskError> {
+    ) -> Result<Option<TruncationBackup>, DiskError> {
         let Some((last, epoch)) = self.last_record(Offset(u64::MAX)).await? else {
             return Ok(None);
         };
-        let kept = SetAside {
+        let backup = TruncationBackup {
             from: from.max(self.local_start()),
             to: last.plus(1),
             epoch,
             is_committed,
         };
-        if kept.from >= kept.to || self.set_aside_files().contains(&kept) {
+        if backup.from >= backup.to || self.backups().contains(&backup) {
             return Ok(None);
         }
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         let (disk, dir) = (&self.shared.storage.disk, &self.shared.dir);
-        let temporary = dir.join(TEMPORARY_FILE);
-        let file = self.create_temporary(&temporary).await?;
-        if let Err(error) = self.write_set_aside(&file, kept).await {
-            let _ = disk.remove_file(&temporary).await;
+        let temp_path = dir.join(TEMPORARY_FILE);
+        let file = self.create_temporary(&temp_path).await?;
+        if let Err(error) = self.write_backup(&file, backup).await {
+            let _ = disk.remove_file(&temp_path).await;
             return Err(error);
         }
-        disk.rename(&temporary, &dir.join(kept.name())).await?;
+        disk.rename(&temp_path, &dir.join(backup.name())).await?;
         disk.sync_dir(dir).await?;
-        self.shared.state.borrow_mut().set_aside.push(kept);
-        Ok(Some(kept))
+        self.shared.state.borrow_mut().backups.push(backup);
+        Ok(Some(backup))
     }
 
     /// Estimates the bytes that [`Log::set_aside`] would write.
     ///
     /// # Errors
     /// [`DiskError`]; the call can be repeated.
-    pub async fn set_aside_len(&self, from: Offset) -> Result<u64, DiskError> {
+    pub async fn backup_len(&self, from: Offset) -> Result<u64, DiskError> {
         if !self.is_partly_recovered() {
             return Ok(self.estimate_len(from..self.ack_end()));
         }
@@ -151,17 +151,17 @@ impl<D: Disk> Log<D> {
 
     /// Returns the log's files of truncated records.
     #[must_use]
-    pub fn set_aside_files(&self) -> Vec<SetAside> {
-        self.shared.state.borrow().set_aside.clone()
+    pub fn backups(&self) -> Vec<TruncationBackup> {
+        self.shared.state.borrow().backups.clone()
     }
 
-    pub(super) async fn expire_set_aside(&self) {
-        for file in self.set_aside_files() {
+    pub(super) async fn expire_backups(&self) {
+        for file in self.backups() {
             if !file.is_committed && file.to <= self.log_start() {
                 self.shared
                     .state
                     .borrow_mut()
-                    .set_aside
+                    .backups
                     .retain(|it| *it != file);
                 // A file that remains is listed again when the log is next opened.
                 let path = self.shared.dir.join(file.name());
@@ -177,7 +177,11 @@ impl<D: Disk> Log<D> {
         Ok(files)
     }
 
-    async fn write_set_aside(&self, file: &D::File, kept: SetAside) -> Result<(), DiskError> {
+    async fn write_backup(
+        &self,
+        file: &D::File,
+        backup: TruncationBackup,
+    ) -> Result<(), DiskError> {
         let (mut at, mut pending) = (Position::ZERO, Vec::new());
         let mut write = async |frames: &[u8]| {
             pending.extend_from_slice(frames);
@@ -190,8 +194,8 @@ impl<D: Disk> Log<D> {
             Ok(())
         };
         match self.is_partly_recovered() {
-            true => self.copy_from_files(kept.from, &mut write).await?,
-            false => self.copy_readable(kept, &mut write).await?,
+            true => self.copy_from_files(backup.from, &mut write).await?,
+            false => self.copy_readable(backup, &mut write).await?,
         }
         self.write_blocks(file, (at, pending)).await?;
         file.sync().await
@@ -199,12 +203,12 @@ impl<D: Disk> Log<D> {
 
     async fn copy_readable(
         &self,
-        kept: SetAside,
+        backup: TruncationBackup,
         write: &mut impl AsyncFnMut(&[u8]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        let mut next = kept.from;
-        while next < kept.to {
-            let runs = match self.read_for_replica(next, READ_LEN, kept.to).await {
+        let mut next = backup.from;
+        while next < backup.to {
+            let runs = match self.read_for_replica(next, READ_LEN, backup.to).await {
                 Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
                 runs => runs.unwrap_or_default(),
             };
@@ -215,7 +219,7 @@ impl<D: Disk> Log<D> {
                 .map(|run| run.next)
                 .or_else(next_block)
                 .or_else(next_segment);
-            next = end.filter(|end| *end > next).unwrap_or(kept.to);
+            next = end.filter(|end| *end > next).unwrap_or(backup.to);
             for run in &runs {
                 write(run.as_bytes()).await?;
             }

@@ -5,13 +5,13 @@ mod append;
 
 use super::last_block::BoundaryFrame;
 use super::relocate::Writes;
-use super::set_aside::SetAside;
+use super::set_aside::TruncationBackup;
 use super::tiers::Tiering;
 use crate::Latch;
 use crate::appender::{Appender, WriteHeaderState};
 use crate::disk::Disk;
 use crate::journal::LogProgress;
-use crate::lost_file::Lost;
+use crate::lost_file::LostRange;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::producers::{ProducerShare, Producers};
@@ -69,14 +69,14 @@ pub(crate) struct State<D: Disk> {
     pub(crate) latch: Option<Latch>,
     /// Whether the log is latched because of a gap before its journal records that its own files do
     /// not show.
-    pub(crate) has_hole: bool,
+    pub(crate) has_gap: bool,
     /// Base offsets of segments in which readers found damage that is not repaired yet.
     pub(crate) suspects: Vec<Offset>,
     /// For segments with an unreadable block, the position at which the next check resumes.
     pub(crate) readable_to: std::collections::BTreeMap<Offset, u64>,
     /// Records that were damaged and are skipped.
-    pub(crate) lost: Vec<Lost>,
-    pub(super) set_aside: Vec<SetAside>,
+    pub(crate) lost: Vec<LostRange>,
+    pub(super) backups: Vec<TruncationBackup>,
     /// The segment, offset and position at which the last read of a damaged log's files ended.
     pub(super) salvage_cursor: Option<(Offset, Offset, Position)>,
     /// The clock when the log was opened.
@@ -96,14 +96,14 @@ pub(crate) struct State<D: Disk> {
     /// Segments that were merged into another and whose files are not removed yet.
     pub(crate) merged: Vec<Offset>,
     /// Retention removes nothing at or above this.
-    pub(crate) keep_from: Offset,
+    pub(crate) retain_from: Offset,
     /// Compaction rewrites nothing at or above this.
     pub(crate) compact_below: Offset,
     /// The committed end as last reported to the log. It takes effect up to the durable end.
     committed: Offset,
     /// Whether retention has had something to delete since a segment was sealed. Deleting it
     /// promptly lets the next segment reuse its file.
-    pub(crate) is_outgrown: bool,
+    pub(crate) exceeds_retention_size: bool,
     /// The time to retry a failed segment deletion.
     pub(crate) retry_removal_at: Timestamp,
     /// A lower bound on the acknowledged end, so that it does not fall when `write.caching` is
@@ -111,14 +111,14 @@ pub(crate) struct State<D: Disk> {
     pub(crate) acked_floor: Offset,
     /// See [`crate::Log::stream_writes`].
     pub(crate) streams_writes: bool,
-    /// See [`crate::Log::write_in_bulk`].
+    /// See [`crate::Log::set_bulk_writes`].
     pub(crate) writes_in_bulk: bool,
     /// A flush waits for the writer, which syncs each write until this offset is durable.
     pub(super) flush_end: Offset,
     /// The tasks that wait for the writer to finish. Meanwhile, only one frame may be pending.
     pub(super) drain_requests: u32,
     /// The end of the frames in log or journal writes that cannot run out of space.
-    pub(crate) sure_end: Offset,
+    pub(crate) reserved_end: Offset,
     /// The size of the unsynced writes. `unsynced_since` is the caller's time of the oldest one.
     pub(crate) unsynced_bytes: u64,
     pub(crate) unsynced_since: Option<Timestamp>,
@@ -153,12 +153,12 @@ pub(crate) struct Recovered<D: Disk> {
     pub(crate) deleted: Option<DeletedSegmentsState>,
     pub(crate) tier: Option<StoredTier>,
     /// The log start offset from the write headers, if the log-start file is damaged.
-    pub(crate) stated_start: Option<Offset>,
+    pub(crate) declared_start: Option<Offset>,
     pub(crate) generation: u32,
     pub(crate) has_lost_generation: bool,
     pub(crate) latch: Option<Latch>,
-    pub(crate) set_aside: Vec<SetAside>,
-    pub(crate) lost: Vec<Lost>,
+    pub(crate) backups: Vec<TruncationBackup>,
+    pub(crate) lost: Vec<LostRange>,
     pub(crate) space: Space,
 }
 
@@ -190,7 +190,7 @@ impl<D: Disk> State<D> {
             writes_in_bulk: false,
             flush_end: Offset::ZERO,
             drain_requests: 0,
-            sure_end: Offset::ZERO,
+            reserved_end: Offset::ZERO,
             appender: recovered.appender,
             segments: recovered.segments,
             epochs: recovered.epochs,
@@ -202,11 +202,11 @@ impl<D: Disk> State<D> {
             mark: None,
             has_lost_generation: recovered.has_lost_generation,
             latch: recovered.latch,
-            has_hole: false,
+            has_gap: false,
             suspects: Vec::new(),
             readable_to: Default::default(),
             lost: recovered.lost,
-            set_aside: recovered.set_aside,
+            backups: recovered.backups,
             salvage_cursor: None,
             opened: now,
             needs_repair: false,
@@ -216,10 +216,10 @@ impl<D: Disk> State<D> {
             removing: false,
             replacing: None,
             merged: Vec::new(),
-            keep_from: Offset(u64::MAX),
+            retain_from: Offset(u64::MAX),
             compact_below: Offset(u64::MAX),
             committed: Offset::ZERO,
-            is_outgrown: false,
+            exceeds_retention_size: false,
             retry_removal_at: now,
             unsynced_bytes: 0,
             unsynced_since: None,
@@ -235,7 +235,7 @@ impl<D: Disk> State<D> {
             was_read: false,
             read_ends: VecDeque::new(),
         };
-        state.recover_tier(recovered.tier, recovered.stated_start);
+        state.recover_tier(recovered.tier, recovered.declared_start);
         state
     }
 
@@ -254,20 +254,20 @@ impl<D: Disk> State<D> {
     pub(crate) fn replace(&mut self, recovered: Recovered<D>) {
         self.truncating = None;
         self.acked_floor = recovered.appender.durable();
-        self.sure_end = Offset::ZERO;
+        self.reserved_end = Offset::ZERO;
         self.appender = recovered.appender;
         self.segments = recovered.segments;
         self.epochs = recovered.epochs;
         let before = std::mem::replace(&mut self.producers, recovered.producers);
-        self.producers.succeed(&before);
+        self.producers.continue_from(&before);
         self.producer_share.set(self.producers.len());
         self.commit(self.committed);
         self.log_start = recovered.log_start;
         self.deleted = recovered.deleted;
-        self.recover_tier(recovered.tier, recovered.stated_start);
+        self.recover_tier(recovered.tier, recovered.declared_start);
         self.generation = recovered.generation;
         self.has_lost_generation = recovered.has_lost_generation;
-        self.has_hole = false;
+        self.has_gap = false;
         self.salvage_cursor = None;
         self.merged = Vec::new();
         self.readable_to.clear();
@@ -290,12 +290,12 @@ impl<D: Disk> State<D> {
         if matches!(self.latch, None | Some(Latch::Full)) {
             self.latch = Some(Latch::Full);
         }
-        self.probe_at = later(self.last_now, FULL_PROBE_MS);
+        self.probe_at = add_ms(self.last_now, FULL_PROBE_MS);
         self.roll_back_unacknowledged();
     }
 
     /// Latches the log permanently.
-    pub(crate) fn shut(&mut self, reason: &str) {
+    pub(crate) fn latch_permanently(&mut self, reason: &str) {
         if matches!(self.latch, None | Some(Latch::Full)) {
             self.latch = Some(Latch::Failed(reason.into()));
             if let Some(mark) = &self.mark {
@@ -305,21 +305,21 @@ impl<D: Disk> State<D> {
     }
 
     /// Whether there are pending frames that will never be written.
-    pub(crate) fn is_lost(&self) -> bool {
+    pub(crate) fn has_unwritable_frames(&self) -> bool {
         matches!(self.latch, Some(Latch::Failed(_))) && self.appender.has_pending()
     }
 
     /// Rolls back the unwritten frames, unless some were acknowledged from memory or handed to the
     /// journal. No write may be in flight.
     pub(crate) fn roll_back_unacknowledged(&mut self) {
-        let (written, given) = (self.appender.written().offset, self.appender.given());
-        let was_given = given > written && !is_planted(Planted::JournaledTakenBack);
+        let (written, journaled_end) = (self.appender.written().offset, self.appender.journaled());
+        let was_journaled = journaled_end > written && !is_planted(Planted::JournaledTakenBack);
         // Frames that are not rolled back remain available to followers.
-        self.sure_end = match was_given {
-            true => self.sure_end.min(given),
+        self.reserved_end = match was_journaled {
+            true => self.reserved_end.min(journaled_end),
             false => Offset::ZERO,
         };
-        if was_given || self.ack_end() > written {
+        if was_journaled || self.ack_end() > written {
             return;
         }
         self.appender.drop_pending();
@@ -352,10 +352,10 @@ impl<D: Disk> State<D> {
 
     /// Advances the time to `now`. If the caller's clock goes backwards, the log's clock holds
     /// still, but pending flushes and retries are not delayed.
-    pub(crate) fn pass_to(&mut self, now: Timestamp) {
+    pub(crate) fn advance_clock(&mut self, now: Timestamp) {
         if now < self.last_now {
-            self.probe_at = self.probe_at.min(later(now, FULL_PROBE_MS));
-            self.retry_removal_at = self.retry_removal_at.min(later(now, REMOVAL_RETRY_MS));
+            self.probe_at = self.probe_at.min(add_ms(now, FULL_PROBE_MS));
+            self.retry_removal_at = self.retry_removal_at.min(add_ms(now, REMOVAL_RETRY_MS));
             self.unsynced_since = self.unsynced_since.map(|since| since.min(now));
             for frame in self.boundary.iter_mut().chain(&mut self.deferred) {
                 frame.accepted = frame.accepted.min(now);
@@ -369,12 +369,12 @@ impl<D: Disk> State<D> {
     }
 
     /// Postpones segment deletion after a failure.
-    pub(crate) fn remove_later(&mut self) {
-        self.retry_removal_at = later(self.last_now, REMOVAL_RETRY_MS);
+    pub(crate) fn postpone_removal(&mut self) {
+        self.retry_removal_at = add_ms(self.last_now, REMOVAL_RETRY_MS);
     }
 
     /// Whether segment deletion is still postponed.
-    pub(crate) fn removes_later(&self) -> bool {
+    pub(crate) fn is_removal_postponed(&self) -> bool {
         self.last_now < self.retry_removal_at
     }
 
@@ -400,26 +400,26 @@ impl<D: Disk> State<D> {
     pub(crate) fn written(&mut self, durable: bool) {
         let write = self.appender.complete();
         self.space
-            .wrote(write.at, write.end.block_ceil().since(write.at));
-        let is_journaled = write.base < self.appender.given();
+            .record_write(write.at, write.end.block_ceil().since(write.at));
+        let is_journaled = write.base < self.appender.journaled();
         self.space
             .set_background(is_journaled || self.settings.write_caching);
         self.unsynced_bytes += write.frames.len() as u64;
         if durable {
-            self.synced(write.next);
+            self.mark_synced(write.next);
         } else if is_planted(Planted::JournalReleasedUnsynced)
             && let Some(mark) = &self.mark
         {
-            mark.reached(write.next);
+            mark.mark_flushed(write.next);
         }
     }
 
     /// Records that everything below `end` is durable in the log's files.
-    pub(crate) fn synced(&mut self, end: Offset) {
+    pub(crate) fn mark_synced(&mut self, end: Offset) {
         self.appender.advance_in_log(end);
         self.producers.confirm_below(self.appender.durable());
         if let Some(mark) = &self.mark {
-            mark.reached(end);
+            mark.mark_flushed(end);
         }
         self.reapply_commit();
         if end == self.appender.written().offset {
@@ -444,7 +444,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Whether the unsynced data has reached `flush.bytes` or `flush.messages`.
-    pub(crate) fn has_enough_to_flush(&self) -> bool {
+    pub(crate) fn is_flush_threshold_reached(&self) -> bool {
         let (written, in_log) = (self.appender.written().offset, self.appender.in_log());
         let records = written.0.saturating_sub(in_log.0);
         self.unsynced_bytes >= self.settings.flush_bytes || records >= self.settings.flush_messages
@@ -479,15 +479,19 @@ impl<D: Disk> State<D> {
     /// See [`crate::LogEnds::streamable`].
     pub(crate) fn streamable_end(&self) -> Offset {
         match self.streams_writes {
-            true => self.ack_end().max(self.sure_end),
+            true => self.ack_end().max(self.reserved_end),
             false => self.ack_end(),
         }
     }
 
     /// Whether followers may have received frames that a failed write would roll back.
     pub(crate) fn has_streamed(&self) -> bool {
-        let stays = self.appender.written().offset.max(self.appender.given());
-        self.streamable_end() > self.ack_end().max(stays)
+        let retained_end = self
+            .appender
+            .written()
+            .offset
+            .max(self.appender.journaled());
+        self.streamable_end() > self.ack_end().max(retained_end)
     }
 
     /// Returns the first stored offset, from which followers can copy whole frames. It is below the
@@ -499,7 +503,7 @@ impl<D: Disk> State<D> {
     }
 
     /// Whether `lost` was skipped since the log was opened and has not been deleted by retention.
-    pub(crate) fn reports_loss(&self, lost: &Lost) -> bool {
+    pub(crate) fn reports_loss(&self, lost: &LostRange) -> bool {
         lost.skipped >= self.opened && lost.to > self.log_start
     }
 
@@ -544,8 +548,8 @@ impl<D: Disk> State<D> {
     /// Replaces the segments that cover the offsets of `new` with it.
     pub(crate) fn replace_segments(&mut self, new: Segment) {
         let first = self.segments.partition_point(|s| s.base < new.base);
-        let behind = self.segments.partition_point(|s| s.base < new.end);
-        drop(self.segments.drain(first..behind));
+        let end_index = self.segments.partition_point(|s| s.base < new.end);
+        drop(self.segments.drain(first..end_index));
         self.segments.insert(first, new);
     }
 
@@ -571,18 +575,18 @@ impl<D: Disk> State<D> {
 
     /// Records a read of `from..to`. Returns whether it continues an earlier read.
     pub(crate) fn record_read(&mut self, from: Offset, to: Offset) -> bool {
-        let known = self.read_ends.iter().position(|&end| end == from);
-        if let Some(at) = known {
+        let index = self.read_ends.iter().position(|&end| end == from);
+        if let Some(at) = index {
             self.read_ends.remove(at);
         } else if self.read_ends.len() == READERS {
             self.read_ends.pop_front();
         }
         self.read_ends.push_back(to);
-        known.is_some()
+        index.is_some()
     }
 }
 
 /// Returns `time` plus `ms`, saturating.
-fn later(time: Timestamp, ms: i64) -> Timestamp {
+fn add_ms(time: Timestamp, ms: i64) -> Timestamp {
     Timestamp(time.0.saturating_add(ms))
 }

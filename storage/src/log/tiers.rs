@@ -140,20 +140,22 @@ impl<D: Disk> Log<D> {
         let Some(stored) = state.tiering.stored else {
             return self.compacted_end();
         };
-        let known = stored
+        let recorded_end = stored
             .precompacted_end
             .max(state.tiering.copied_compacted_end);
         let compacted = state.segments.iter().map(|segment| segment.compacted_to);
-        compacted.fold(known, Offset::max).min(self.accepted_end())
+        compacted
+            .fold(recorded_end, Offset::max)
+            .min(self.accepted_end())
     }
 
-    /// Returns the bound of [`Log::keep_from`].
+    /// Returns the bound of [`Log::retain_from`].
     #[must_use]
-    pub fn kept_from(&self) -> Offset {
-        self.shared.state.borrow().keep_from
+    pub fn retained_from(&self) -> Offset {
+        self.shared.state.borrow().retain_from
     }
 
-    /// Allows eviction below `offset` even where [`Log::keep_from`] prevents deletion. A follower
+    /// Allows eviction below `offset` even where [`Log::retain_from`] prevents deletion. A follower
     /// deletes only what its leader has deleted, but evicts independently.
     pub fn evict_below(&self, offset: Offset) {
         self.shared.state.borrow_mut().tiering.evict_below = offset;
@@ -161,7 +163,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the local start after any running eviction, or `None` if more may follow.
     pub async fn final_local_start(&self) -> Option<Offset> {
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         (!self.settings().tiers()).then(|| self.local_start())
     }
 
@@ -183,7 +185,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`] if a footer cannot be read.
     pub async fn tiered_start(&self) -> Result<Option<TieredStart>, DiskError> {
-        let _alone = self.shared.changes.enter().await;
+        let _guard = self.shared.changes.enter().await;
         let Some(at) = self.tiered_boundary() else {
             return Ok(None);
         };
@@ -194,7 +196,7 @@ impl<D: Disk> Log<D> {
             log_start: self.log_start(),
             tier: self.tier(),
             epochs,
-            producers: ProducerSnapshot::of(at, &producers),
+            producers: ProducerSnapshot::from_producers(at, &producers),
         }))
     }
 
@@ -228,7 +230,7 @@ impl<D: Disk> Log<D> {
         let allowed = self.shared.state.borrow().tiering.evict_below;
         let is_held = self.holds_evictions();
         match self.settings().tiers() && !is_held && self.precompacted_end() <= end {
-            true => end.min(self.kept_from().max(allowed)),
+            true => end.min(self.retained_from().max(allowed)),
             false => Offset::ZERO,
         }
     }

@@ -40,7 +40,7 @@ impl<D: Disk> Log<D> {
         version: TransactionFlow,
     ) -> Result<Verification, SequenceError> {
         let mut state = self.shared.state.borrow_mut();
-        state.pass_to(now);
+        state.advance_clock(now);
         let clock = state.clock;
         state.producers.verify(stamp, version, clock)
     }
@@ -170,8 +170,8 @@ impl<D: Disk> Log<D> {
             };
             let index = segment.index.as_ref();
             let transactions = &index.expect("the index was just loaded").transactions;
-            found.extend(transactions.within(&range));
-            if segment.end >= range.end && !transactions.continues(range.end) {
+            found.extend(transactions.overlapping(&range));
+            if segment.end >= range.end && !transactions.has_open_transaction_below(range.end) {
                 break;
             }
             at = segment.end;
@@ -205,7 +205,7 @@ impl<D: Disk> Log<D> {
         &self,
         base: Offset,
     ) -> Result<Option<Producers>, DiskError> {
-        let (mut at, mut between) = (base, Vec::new());
+        let (mut at, mut intermediate) = (base, Vec::new());
         let mut producers = loop {
             let Some(segment) = self.segment_before(at) else {
                 break self.deleted_producers(at);
@@ -214,9 +214,9 @@ impl<D: Disk> Log<D> {
                 break producers;
             }
             at = segment.base;
-            between.push(segment);
+            intermediate.push(segment);
         };
-        for segment in between.iter().rev() {
+        for segment in intermediate.iter().rev() {
             if self.follow(segment, &mut producers).await?.is_none() {
                 return Ok(None);
             }
@@ -246,7 +246,7 @@ impl<D: Disk> Log<D> {
         else {
             return Ok(None);
         };
-        let Some(file) = self.file_as(self.key_of(segment)).await? else {
+        let Some(file) = self.open_version(self.key_of(segment)).await? else {
             return Ok(None);
         };
         let page = file.read_at(footer_at.0, footer_len as usize).await?;
@@ -261,7 +261,7 @@ impl<D: Disk> Log<D> {
         segment: &Segment,
         producers: &mut Producers,
     ) -> Result<Option<SegmentTransactions>, DiskError> {
-        let Some(file) = self.file_as(self.key_of(segment)).await? else {
+        let Some(file) = self.open_version(self.key_of(segment)).await? else {
             return Ok(None);
         };
         let (seed, base, end) = (self.shared.id.checksum_seed(), segment.base, segment.end);
@@ -289,7 +289,7 @@ impl<D: Disk> State<D> {
         marker: &TransactionMarker,
         version: TransactionFlow,
     ) -> Result<Appended, AppendError> {
-        self.pass_to(now);
+        self.advance_clock(now);
         self.admit(MARKER_FRAME_LEN)?;
         self.producers.check_marker(marker, version)?;
         if self.is_roll_due(MARKER_FRAME_LEN) {
@@ -298,7 +298,7 @@ impl<D: Disk> State<D> {
         let base = self.appender.accepted().offset;
         let bytes = marker.frame(base, self.epoch, self.clock, self.seed);
         let frame = Frame::check_stored(&bytes, self.seed).expect("the frame was just built");
-        let frame = FrameSummary::of(&frame);
+        let frame = FrameSummary::from_frame(&frame);
         self.appender.stage(bytes.len()).copy_from_slice(&bytes);
         self.take(&frame);
         self.producers.release(marker, version);

@@ -29,15 +29,15 @@ impl<D: Disk> Log<D> {
     pub async fn truncate(&self, to: Offset) -> Result<(), ChangeError> {
         // Remember the latch that the caller saw. A write that fails in the meantime rolls back its
         // frames.
-        let before = self.latched();
-        let _alone = (
+        let before = self.latch_reason();
+        let _guards = (
             self.without_compaction().await,
-            self.shared.device.enter().await,
+            self.shared.device_gate.enter().await,
             self.shared.changes.enter().await,
         );
         self.drain().await;
         self.is_drained(before.as_ref())?;
-        self.check_place(to)?;
+        self.check_truncation_offset(to)?;
         let to = self.frame_at(to).await?;
         // Frames may have been accepted meanwhile.
         self.drain().await;
@@ -47,11 +47,12 @@ impl<D: Disk> Log<D> {
         }
         self.truncate_written().await.inspect_err(|_| {
             if self.is_read_only().is_ok() {
-                self.end_truncating();
+                self.end_truncation();
             }
         })?;
         // Damage found during the truncation keeps the log latched.
-        self.latched().map_or(Ok(()), |latch| Err(latch.into()))
+        self.latch_reason()
+            .map_or(Ok(()), |latch| Err(latch.into()))
     }
 
     /// Durably removes all records and restarts the log at `to`, which may be below its start or
@@ -82,9 +83,9 @@ impl<D: Disk> Log<D> {
     /// Removes all records, and continues with the starts and the state in `start`.
     pub(super) async fn restart(&self, start: StartFile) -> Result<(), ChangeError> {
         let to = start.local_start();
-        let _alone = (
+        let _guards = (
             self.without_compaction().await,
-            self.shared.device.enter().await,
+            self.shared.device_gate.enter().await,
             self.shared.changes.enter().await,
         );
         self.is_read_only()?;
@@ -106,7 +107,7 @@ impl<D: Disk> Log<D> {
         };
         self.intend(&start_file).await.inspect_err(|_| {
             if self.is_read_only().is_ok() {
-                self.end_truncating();
+                self.end_truncation();
             }
         })?;
         {
@@ -120,7 +121,8 @@ impl<D: Disk> Log<D> {
         self.execute_truncation()
             .await
             .inspect_err(|error| self.fail(&error.to_string()))?;
-        self.latched().map_or(Ok(()), |latch| Err(latch.into()))
+        self.latch_reason()
+            .map_or(Ok(()), |latch| Err(latch.into()))
     }
 
     /// Syncs the fully written log, then performs the pending truncation, if any. Data below the
@@ -156,14 +158,14 @@ impl<D: Disk> Log<D> {
     fn is_drained(&self, before: Option<&Latch>) -> Result<(), Latch> {
         self.is_read_only()?;
         let pending = self.shared.state.borrow().appender.has_pending();
-        match self.latched() {
+        match self.latch_reason() {
             Some(latch) if pending || before != Some(&latch) => Err(latch),
             _ => Ok(()),
         }
     }
 
     /// Checks that `to` is between the local start and the accepted end.
-    fn check_place(&self, to: Offset) -> Result<(), ChangeError> {
+    fn check_truncation_offset(&self, to: Offset) -> Result<(), ChangeError> {
         let (start, end) = (self.local_start(), self.accepted_end());
         match (start..=end).contains(&to) {
             true => Ok(()),
@@ -249,7 +251,7 @@ impl<D: Disk> Log<D> {
         shared
             .storage
             .cache
-            .forget_log(shared.number.replace(shared.storage.number()));
+            .evict_log(shared.number.replace(shared.storage.number()));
         shared.tail.borrow_mut().truncate(Offset::ZERO);
         shared
             .tail
@@ -264,12 +266,12 @@ impl<D: Disk> Log<D> {
             state.truncating = Some(state.appender.accepted().offset);
         }
         let replayed = self.replay(is_repairing).await;
-        self.end_truncating();
+        self.end_truncation();
         replayed
     }
 
     /// Resumes appends and reads.
-    pub(super) fn end_truncating(&self) {
+    pub(super) fn end_truncation(&self) {
         self.shared.state.borrow_mut().truncating = None;
         self.shared.watch.notify();
     }

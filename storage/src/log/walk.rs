@@ -12,7 +12,7 @@ use std::rc::Rc;
 const READ_LEN: u64 = 1 << 20;
 
 /// A cursor over a segment's frames.
-pub(super) struct Walk<D: Disk> {
+pub(super) struct SegmentCursor<D: Disk> {
     file: Rc<D::File>,
     seed: u32,
     base: Offset,
@@ -20,11 +20,11 @@ pub(super) struct Walk<D: Disk> {
     data_end: Position,
     window: Vec<u8>,
     /// The number of bytes of the window that have been consumed.
-    passed: usize,
+    consumed: usize,
     read_to: u64,
 }
 
-impl<D: Disk> Walk<D> {
+impl<D: Disk> SegmentCursor<D> {
     /// Creates a cursor at the start of the segment.
     pub(super) fn new(file: Rc<D::File>, seed: u32, segment: &Segment) -> Self {
         Self {
@@ -34,7 +34,7 @@ impl<D: Disk> Walk<D> {
             scanner: Scanner::new(seed, segment.base),
             data_end: segment.data_end,
             window: Vec::new(),
-            passed: 0,
+            consumed: 0,
             read_to: 0,
         }
     }
@@ -45,36 +45,38 @@ impl<D: Disk> Walk<D> {
             if self.scanner.position() >= self.data_end {
                 return Ok(None);
             }
-            let (from, at_end) = (self.passed, self.read_to >= self.data_end.0);
+            let (from, at_end) = (self.consumed, self.read_to >= self.data_end.0);
             match self.scanner.step(&self.window[from..], at_end) {
-                Step::Item(_, Item::Write(_)) => self.passed += FRAME_HEADER_LEN,
+                Step::Item(_, Item::Write(_)) => self.consumed += FRAME_HEADER_LEN,
                 Step::Item(_, Item::Frame(frame)) => {
-                    self.passed += frame.len;
+                    self.consumed += frame.len;
                     break from;
                 }
-                Step::Need(_) => self.read().await?,
-                Step::Stop(stop) => return Err(self.damaged(&stop)),
+                Step::NeedBytes(_) => self.read().await?,
+                Step::Stop(stop) => return Err(self.damage_error(&stop)),
             }
         };
-        match Frame::check_stored(&self.window[from..self.passed], self.seed) {
+        match Frame::check_stored(&self.window[from..self.consumed], self.seed) {
             Ok(frame) => Ok(Some(frame)),
-            Err(error) => Err(self.damaged(&Stop::Invalid(error))),
+            Err(error) => Err(self.damage_error(&Stop::Invalid(error))),
         }
     }
 
     async fn read(&mut self) -> Result<(), EarlyExit> {
-        let left = self.data_end.block_ceil().0 - self.read_to;
-        let page = self.file.read_at(self.read_to, left.min(READ_LEN) as usize);
+        let remaining = self.data_end.block_ceil().0 - self.read_to;
+        let page = self
+            .file
+            .read_at(self.read_to, remaining.min(READ_LEN) as usize);
         let page = page.await?;
-        self.window.drain(..self.passed);
-        self.passed = 0;
+        self.window.drain(..self.consumed);
+        self.consumed = 0;
         self.window.extend_from_slice(page.as_ref());
         // If the file is too short, the next step reports it.
-        self.read_to += left.min(READ_LEN);
+        self.read_to += remaining.min(READ_LEN);
         Ok(())
     }
 
-    fn damaged(&self, stop: &Stop) -> EarlyExit {
-        EarlyExit::Damaged(self.base, self.scanner.position(), stop.to_string())
+    fn damage_error(&self, stop: &Stop) -> EarlyExit {
+        EarlyExit::Corrupt(self.base, self.scanner.position(), stop.to_string())
     }
 }

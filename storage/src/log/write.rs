@@ -10,7 +10,7 @@ use crate::files::Use;
 use crate::frames::Run;
 use crate::planted::{Planted, is_planted};
 use crate::tail::TailPage;
-use crate::watch::{Pass, either};
+use crate::watch::{GateGuard, either};
 use millrace_model::Offset;
 
 /// The maximum bytes between two syncs of a log that [writes in bulk](Log::write_in_bulk). This
@@ -21,38 +21,41 @@ impl<D: Disk> Log<D> {
     /// Sets whether one sync covers many writes. This suits a log with high volume that no client
     /// waits for, such as a follower far behind its leader. Each device flush then covers
     /// everything that arrived during the previous one.
-    pub fn write_in_bulk(&self, in_bulk: bool) {
+    pub fn set_bulk_writes(&self, in_bulk: bool) {
         self.shared.state.borrow_mut().writes_in_bulk = in_bulk;
     }
 
     /// Writes until nothing is pending, rolling segments as needed. A failed write latches the log.
     /// Concurrent calls run one after another.
     pub async fn write_pending(&self) {
-        let _alone = self.shared.device.enter().await;
+        let _guard = self.shared.device_gate.enter().await;
         self.drain().await;
     }
 
     /// Like [`Log::write_pending`], but performs one write, so that logs can take turns. Frames may
     /// still be pending on return.
     pub async fn write_next(&self) {
-        let _alone = self.shared.device.enter().await;
-        self.drain_by(1, LastBlock::Write).await;
+        let _guard = self.shared.device_gate.enter().await;
+        self.drain_up_to(1, LastBlock::Write).await;
     }
 
     /// Writes the frames that were accepted before the call, or waits for the task that writes them.
     /// Later frames may still be pending on return, so it ends even if the log is saturated.
     pub async fn write_accepted(&self) {
         let end = self.accepted_end();
-        if let Some(_alone) = self.enter_unless(|| self.written_end() >= end).await {
+        if let Some(_guard) = self.enter_unless(|| self.written_end() >= end).await {
             self.drain_accepted(LastBlock::Write).await;
         }
     }
 
     /// Takes the device gate, unless its holder does the caller's work first. The writer of a
     /// saturated log never releases the gate.
-    pub(super) async fn enter_unless(&self, mut is_done: impl FnMut() -> bool) -> Option<Pass> {
+    pub(super) async fn enter_unless(
+        &self,
+        mut is_done: impl FnMut() -> bool,
+    ) -> Option<GateGuard> {
         let mut pass = None;
-        let entered = async { pass = Some(self.shared.device.enter().await) };
+        let entered = async { pass = Some(self.shared.device_gate.enter().await) };
         let done = async {
             while !is_done() {
                 self.shared.watch.changed().await;
@@ -65,16 +68,16 @@ impl<D: Disk> Log<D> {
     /// Writes the frames that are pending now. The caller holds the device gate.
     pub(super) async fn drain_accepted(&self, last_block: LastBlock) {
         let writes = self.shared.state.borrow().appender.pending_writes();
-        self.drain_by(writes, last_block).await;
+        self.drain_up_to(writes, last_block).await;
     }
 
     /// Writes until nothing is pending. The caller holds the device gate.
     pub(super) async fn drain(&self) {
-        self.drain_by(usize::MAX, LastBlock::Write).await;
+        self.drain_up_to(usize::MAX, LastBlock::Write).await;
     }
 
     /// Performs at most `max` writes.
-    pub(super) async fn drain_by(&self, max: usize, last_block: LastBlock) {
+    pub(super) async fn drain_up_to(&self, max: usize, last_block: LastBlock) {
         for _ in 0..max {
             if self.must_park() {
                 self.park_writer().await;
@@ -92,7 +95,7 @@ impl<D: Disk> Log<D> {
                 return;
             }
         }
-        if self.shared.state.borrow().is_lost() {
+        if self.shared.state.borrow().has_unwritable_frames() {
             // Another task has latched the log in the meantime.
             self.roll_back();
         }
@@ -138,8 +141,8 @@ impl<D: Disk> Log<D> {
             self.repair_tail().await?;
         }
         self.roll_to(write.segment).await?;
-        let how = self.writing();
-        if how == Use::WriteEach && self.shared.state.borrow().has_unsynced_writes() {
+        let access = self.write_access();
+        if access == Use::WriteEach && self.shared.state.borrow().has_unsynced_writes() {
             self.sync_written().await?;
         }
         let is_sure = self.claim(write.at, write.page.as_ref().len()).await
@@ -147,13 +150,13 @@ impl<D: Disk> Log<D> {
         let write = {
             let mut state = self.shared.state.borrow_mut();
             let header_state = state.header_state();
-            state.appender.restated(&header_state)
+            state.appender.refresh_write_header(&header_state)
         };
-        let file = self.file(write.segment, how).await?;
+        let file = self.file(write.segment, access).await?;
         if is_sure {
-            self.begins_surely(write.next);
+            self.begin_reserved_write(write.next);
         }
-        let may_defer = last_block == LastBlock::MayDefer && how == Use::WriteOnSync && is_sure;
+        let may_defer = last_block == LastBlock::MayDefer && access == Use::WriteOnSync && is_sure;
         let deferred = may_defer
             .then(|| self.shared.state.borrow().deferrable(&write))
             .flatten();
@@ -166,7 +169,7 @@ impl<D: Disk> Log<D> {
         let was_full = {
             let mut state = self.shared.state.borrow_mut();
             state.deferred = deferred;
-            state.written(how == Use::WriteEach);
+            state.written(access == Use::WriteEach);
             std::mem::take(&mut state.is_full_reported)
         };
         if was_full {
@@ -179,10 +182,10 @@ impl<D: Disk> Log<D> {
 
     /// Records the start of a write up to `end` that cannot run out of space, so followers may
     /// fetch its frames.
-    pub(super) fn begins_surely(&self, end: Offset) {
+    pub(super) fn begin_reserved_write(&self, end: Offset) {
         let streams = {
             let mut state = self.shared.state.borrow_mut();
-            state.sure_end = state.sure_end.max(end);
+            state.reserved_end = state.reserved_end.max(end);
             state.streams_writes
         };
         if streams {
@@ -212,7 +215,7 @@ impl<D: Disk> Log<D> {
         let is_due = {
             let state = self.shared.state.borrow();
             let is_due = match state.settings.write_caching {
-                true => state.has_enough_to_flush(),
+                true => state.is_flush_threshold_reached(),
                 false => state.unsynced_bytes >= BULK_BYTES || !state.appender.has_pending(),
             };
             state.has_unsynced_writes() && (is_due || state.appender.in_log() < state.flush_end)
@@ -245,7 +248,7 @@ impl<D: Disk> Log<D> {
                 .sync()
                 .await?;
         }
-        self.shared.state.borrow_mut().synced(end);
+        self.shared.state.borrow_mut().mark_synced(end);
         self.shared.watch.notify();
         Ok(())
     }
@@ -255,22 +258,22 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`crate::ChangeError`] if the log is latched or the flush latches it.
     pub async fn flush(&self) -> Result<(), crate::ChangeError> {
-        let _alone = self.shared.device.enter().await;
+        let _guard = self.shared.device_gate.enter().await;
         self.drain().await;
         self.sync_to(self.accepted_end()).await
     }
 
     /// Like [`Log::flush`], but for the frames below `end`, so it ends even if the log is saturated.
-    /// Later frames may need a writer on return; see [`Log::wants_writer`].
+    /// Later frames may need a writer on return; see [`Log::needs_writer`].
     ///
     /// # Errors
     /// Same as [`Log::flush`].
     pub async fn flush_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
-        if self.shared.device.is_taken() {
+        if self.shared.device_gate.is_locked() {
             let mut state = self.shared.state.borrow_mut();
             state.flush_end = state.flush_end.max(end);
         }
-        let Some(_alone) = self.enter_unless(|| self.in_log_end() >= end).await else {
+        let Some(_guard) = self.enter_unless(|| self.in_log_end() >= end).await else {
             return Ok(());
         };
         self.drain_accepted(LastBlock::Write).await;
@@ -279,7 +282,7 @@ impl<D: Disk> Log<D> {
     }
 
     async fn sync_to(&self, end: Offset) -> Result<(), crate::ChangeError> {
-        if let Some(latch) = self.latched() {
+        if let Some(latch) = self.latch_reason() {
             return Err(latch.into());
         }
         if self.in_log_end() < end {
@@ -298,10 +301,10 @@ impl<D: Disk> Log<D> {
     /// Same as [`Log::flush`].
     pub async fn confirm_last_write(&self) -> Result<(), crate::ChangeError> {
         let flushed = self.flush().await;
-        let _alone = self.shared.device.enter().await;
+        let _guard = self.shared.device_gate.enter().await;
         self.rest().await;
         flushed?;
-        if let Some(latch) = self.latched() {
+        if let Some(latch) = self.latch_reason() {
             // The log was latched during the await, and its files may now belong to another log.
             return Err(latch.into());
         }
@@ -312,14 +315,14 @@ impl<D: Disk> Log<D> {
         };
         let Some(write) = write else { return Ok(()) };
         let result = match self.execute(&write, LastBlock::Write).await {
-            Ok(()) if self.writing() == Use::WriteOnSync => self.sync_written().await,
+            Ok(()) if self.write_access() == Use::WriteOnSync => self.sync_written().await,
             done => done,
         };
         Ok(result.inspect_err(|error| self.on_error(error))?)
     }
 
     /// Returns the access mode for the active segment.
-    pub(super) fn writing(&self) -> Use {
+    pub(super) fn write_access(&self) -> Use {
         let state = self.shared.state.borrow();
         match state.settings.write_caching || state.writes_in_bulk {
             true => Use::WriteOnSync,
@@ -339,7 +342,7 @@ impl<D: Disk> Log<D> {
             }
             state.on_full();
             drop(state);
-            self.after_taking_back();
+            self.after_rollback();
         } else {
             tracing::error!(%log, %error, "a write failed, the log is read-only from now on");
             self.fail(&error.to_string());
@@ -373,7 +376,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns an error if a failed write or damage has made the log read-only.
     pub(super) fn is_read_only(&self) -> Result<(), Latch> {
-        match self.latched() {
+        match self.latch_reason() {
             None | Some(Latch::Full) => Ok(()),
             Some(latch) => Err(latch),
         }

@@ -19,10 +19,10 @@ const MAX_PRODUCERS_OF_LOG: usize = 500_000;
 const _: () =
     assert!((2 * 192 * MAX_PRODUCERS_OF_LOG as u64) < crate::start_file::MAX_START_FILE_LEN);
 
-/// The budget divided by this is reserved for logs with fewer than [`FEW_PRODUCERS`], so that a
+/// The budget divided by this is reserved for logs with fewer than [`SMALL_LOG_PRODUCERS`], so that a
 /// flood of producers on one partition does not lock new producers out of the others.
-const RESERVED_PART: usize = 8;
-const FEW_PRODUCERS: usize = 100;
+const RESERVE_DIVISOR: usize = 8;
+const SMALL_LOG_PRODUCERS: usize = 100;
 
 /// Kafka's default of `producer.id.expiration.ms`.
 const DEFAULT_EXPIRATION_MS: i64 = 86_400_000;
@@ -70,37 +70,37 @@ impl ProducerBudget {
 #[derive(Debug)]
 pub(crate) struct ProducerShare {
     budget: Rc<ProducerBudget>,
-    held: usize,
+    count: usize,
     is_exempt: bool,
 }
 
 impl ProducerShare {
-    pub(crate) fn new(budget: Rc<ProducerBudget>, held: usize) -> Self {
+    pub(crate) fn new(budget: Rc<ProducerBudget>, count: usize) -> Self {
         let mut share = Self {
             budget,
-            held: 0,
+            count: 0,
             is_exempt: false,
         };
-        share.set(held);
+        share.set(count);
         share
     }
 
     /// Sets the number of producers in the log.
-    pub(crate) fn set(&mut self, held: usize) {
+    pub(crate) fn set(&mut self, count: usize) {
         let used = &self.budget.used;
-        used.set(used.get() - self.held + held);
-        self.held = held;
+        used.set(used.get() - self.count + count);
+        self.count = count;
     }
 
     /// Checks whether a leader may add a producer to the log.
     pub(crate) fn admit(&self, id: ProducerId) -> Result<(), SequenceError> {
         let limit = self.budget.limit;
-        let limit = match self.held < FEW_PRODUCERS {
+        let limit = match self.count < SMALL_LOG_PRODUCERS {
             true => limit,
-            false => limit - limit / RESERVED_PART,
+            false => limit - limit / RESERVE_DIVISOR,
         };
         let has_room = self.is_exempt || self.budget.used.get() < limit;
-        match has_room && self.held < MAX_PRODUCERS_OF_LOG {
+        match has_room && self.count < MAX_PRODUCERS_OF_LOG {
             true => Ok(()),
             false => Err(SequenceError::TooManyProducers { id }),
         }

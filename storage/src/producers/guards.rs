@@ -36,14 +36,14 @@ pub enum Verification {
 /// The pending verifications, by producer and epoch.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
-    waiting: BTreeMap<(ProducerId, ProducerEpoch), Waiting>,
+    waiting: BTreeMap<(ProducerId, ProducerEpoch), PendingVerification>,
     next: u64,
     /// Guards with a lower number may have been dropped without a marker.
     dropped_below: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct PendingVerification {
     guard: Guard,
     version: TransactionFlow,
     /// The lowest waiting sequence. A batch with a higher one is not the transaction's first.
@@ -61,16 +61,16 @@ impl Guards {
         now: Timestamp,
     ) -> Guard {
         let first = stamp.base_sequence;
-        if let Some(known) = self.waiting.get_mut(&(stamp.id, stamp.epoch)) {
-            if is_after(known.lowest, first) {
-                known.lowest = first;
+        if let Some(existing) = self.waiting.get_mut(&(stamp.id, stamp.epoch)) {
+            if is_after(existing.lowest, first) {
+                existing.lowest = first;
             }
-            return known.guard;
+            return existing.guard;
         }
-        self.make_room();
+        self.evict_oldest();
         let guard = Guard(self.next);
         self.next += 1;
-        let waiting = Waiting {
+        let waiting = PendingVerification {
             guard,
             version,
             lowest: first,
@@ -156,7 +156,7 @@ impl Guards {
     }
 
     /// Continues the numbering of `before`, whose guards become invalid.
-    pub(super) fn succeed(&mut self, before: &Self) {
+    pub(super) fn continue_from(&mut self, before: &Self) {
         self.next = self.next.max(before.next);
         self.dropped_below = self.next;
     }
@@ -166,13 +166,13 @@ impl Guards {
         self.drop_where(|waiting| waiting.since < oldest);
     }
 
-    fn drop_where(&mut self, is_dropped: impl Fn(&Waiting) -> bool) {
+    fn drop_where(&mut self, is_dropped: impl Fn(&PendingVerification) -> bool) {
         for (_, waiting) in self.waiting.extract_if(.., |_, it| is_dropped(it)) {
             self.dropped_below = self.dropped_below.max(waiting.guard.0 + 1);
         }
     }
 
-    fn make_room(&mut self) {
+    fn evict_oldest(&mut self) {
         if self.waiting.len() < MAX_GUARDS {
             return;
         }

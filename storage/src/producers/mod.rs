@@ -48,7 +48,7 @@ use millrace_model::{
 };
 use producer::Producer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use unstable::Unstable;
+use unstable::UnstableTransactions;
 
 /// The number of batches remembered per producer. As in Kafka, this is the most that an idempotent
 /// client keeps in flight.
@@ -130,11 +130,11 @@ struct Undo {
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
     /// Boxed, because rising ids leave the nodes of the tree half empty.
-    known: BTreeMap<ProducerId, Box<Producer>>,
+    by_id: BTreeMap<ProducerId, Box<Producer>>,
     /// Every known producer, under a time at which it was active. Appends leave the entry alone; `expire` moves it when it is due.
     by_age: BTreeSet<(Timestamp, ProducerId)>,
     undo: VecDeque<Undo>,
-    unstable: Unstable,
+    unstable: UnstableTransactions,
     guards: Guards,
 }
 
@@ -145,24 +145,25 @@ impl Producers {
         batch: &ProducerBatch,
         guard: Option<Guard>,
     ) -> Result<Verdict, SequenceError> {
-        let known = self.known.get(&batch.id);
-        if let Some(known) = known {
-            known.check_epoch(batch.id, batch.epoch)?;
-            if let Some(known) = known.find(batch) {
-                return Ok(Verdict::Duplicate(known));
+        let producer = self.by_id.get(&batch.id);
+        if let Some(producer) = producer {
+            producer.check_epoch(batch.id, batch.epoch)?;
+            if let Some(producer) = producer.find(batch) {
+                return Ok(Verdict::Duplicate(producer));
             }
         }
         match batch.is_transactional {
-            true if !known.is_some_and(|known| known.is_in_transaction(batch.epoch)) => {
-                let has_appended = known.is_some_and(|known| known.newest(batch.epoch).is_some());
+            true if !producer.is_some_and(|producer| producer.is_in_transaction(batch.epoch)) => {
+                let has_appended =
+                    producer.is_some_and(|producer| producer.newest(batch.epoch).is_some());
                 self.guards.check(batch, guard, has_appended)?;
             }
-            false if known.is_some_and(|known| known.transaction.open.is_some()) => {
+            false if producer.is_some_and(|producer| producer.transaction.open.is_some()) => {
                 return Err(SequenceError::InTransaction { id: batch.id });
             }
             _ => {}
         }
-        known.map_or(Ok(()), |known| known.check_sequence(batch))?;
+        producer.map_or(Ok(()), |producer| producer.check_sequence(batch))?;
         Ok(Verdict::Append)
     }
 
@@ -173,9 +174,9 @@ impl Producers {
         version: TransactionFlow,
         now: Timestamp,
     ) -> Result<Verification, SequenceError> {
-        if let Some(known) = self.known.get(&stamp.id) {
-            known.check_epoch(stamp.id, stamp.epoch)?;
-            if known.is_in_transaction(stamp.epoch) {
+        if let Some(producer) = self.by_id.get(&stamp.id) {
+            producer.check_epoch(stamp.id, stamp.epoch)?;
+            if producer.is_in_transaction(stamp.epoch) {
                 return Ok(Verification::Done);
             }
         }
@@ -188,27 +189,27 @@ impl Producers {
         marker: &TransactionMarker,
         version: TransactionFlow,
     ) -> Result<(), MarkerError> {
-        let Some(known) = self.known.get(&marker.producer) else {
+        let Some(producer) = self.by_id.get(&marker.producer) else {
             return Ok(());
         };
         if is_planted(Planted::MarkerForAnyEpoch) {
             return Ok(());
         }
-        let is_repeated = marker.epoch == known.epoch && known.transaction.open.is_none();
+        let is_repeated = marker.epoch == producer.epoch && producer.transaction.open.is_none();
         let is_current = match version {
-            TransactionFlow::Tv1 => marker.epoch >= known.epoch,
-            TransactionFlow::Tv2 => marker.epoch > known.epoch || is_repeated,
+            TransactionFlow::Tv1 => marker.epoch >= producer.epoch,
+            TransactionFlow::Tv2 => marker.epoch > producer.epoch || is_repeated,
         };
         if !is_current {
             return Err(MarkerError::Fenced {
                 id: marker.producer,
                 epoch: marker.epoch,
-                current: known.epoch,
+                current: producer.epoch,
             });
         }
         let (epoch, current) = (
             marker.coordinator_epoch,
-            known.transaction.coordinator_epoch,
+            producer.transaction.coordinator_epoch,
         );
         match epoch < current {
             true => Err(MarkerError::CoordinatorFenced { epoch, current }),
@@ -218,12 +219,12 @@ impl Producers {
 
     /// Whether a batch with this stamp is known to be in sequence: it follows the producer's last
     /// batch or duplicates a remembered one.
-    pub(crate) fn is_in_turn(&self, stamp: &ProducerStamp) -> bool {
-        let known = self.known.get(&stamp.id);
-        let Some(known) = known.filter(|known| known.epoch == stamp.epoch) else {
+    pub(crate) fn is_in_sequence(&self, stamp: &ProducerStamp) -> bool {
+        let producer = self.by_id.get(&stamp.id);
+        let Some(producer) = producer.filter(|producer| producer.epoch == stamp.epoch) else {
             return false;
         };
-        let batches = known.batches();
+        let batches = producer.batches();
         let follows = |last: &BatchMetadata| last.last.plus(1) == stamp.base_sequence;
         batches.last().is_some_and(follows)
             || batches
@@ -234,15 +235,20 @@ impl Producers {
     /// Returns the base offset of the batch with this stamp, if it is one of the producer's
     /// remembered batches.
     pub(crate) fn offset_of_batch(&self, stamp: &ProducerStamp) -> Option<Offset> {
-        let known = self.known.get(&stamp.id);
-        let batches = known.filter(|known| known.epoch == stamp.epoch)?.batches();
+        let producer = self.by_id.get(&stamp.id);
+        let batches = producer
+            .filter(|producer| producer.epoch == stamp.epoch)?
+            .batches();
         let batch = batches.iter().find(|it| it.first == stamp.base_sequence)?;
         Some(batch.base)
     }
 
     /// Returns the stamp for the producer's next batch in this epoch.
     pub(crate) fn next_stamp(&self, id: ProducerId, epoch: ProducerEpoch) -> ProducerStamp {
-        let newest = self.known.get(&id).and_then(|known| known.newest(epoch));
+        let newest = self
+            .by_id
+            .get(&id)
+            .and_then(|producer| producer.newest(epoch));
         ProducerStamp {
             id,
             epoch,
@@ -256,8 +262,8 @@ impl Producers {
         stamp: &ProducerStamp,
         guard: Option<Guard>,
     ) -> Result<(), SequenceError> {
-        let known = self.known.get(&stamp.id);
-        let is_open = known.is_some_and(|known| known.is_in_transaction(stamp.epoch));
+        let producer = self.by_id.get(&stamp.id);
+        let is_open = producer.is_some_and(|producer| producer.is_in_transaction(stamp.epoch));
         match is_open || self.guards.is_valid(stamp, guard) {
             true => Ok(()),
             false => Err(self.guards.rejection(stamp.id, stamp.epoch, guard)),
@@ -281,19 +287,19 @@ impl Producers {
         next: Offset,
         appended: Timestamp,
     ) {
-        let previous = self.known.get(&batch.id).map(|known| **known);
+        let previous = self.by_id.get(&batch.id).map(|existing| **existing);
         // A sequence goes back if the leader has expired the producer. Its earlier batches would
         // make the following ones look like duplicates.
-        let continues = |known: &Producer| {
-            let newest = known.newest(batch.epoch);
-            known.epoch == batch.epoch && newest.is_none_or(|it| is_after(batch.first, it.last))
+        let continues = |existing: &Producer| {
+            let newest = existing.newest(batch.epoch);
+            existing.epoch == batch.epoch && newest.is_none_or(|it| is_after(batch.first, it.last))
         };
         let mut producer = match previous {
-            Some(known) if continues(&known) => known,
-            Some(known) => known.renewed(batch.epoch),
+            Some(existing) if continues(&existing) => existing,
+            Some(existing) => existing.with_epoch(batch.epoch),
             None => Producer::new(batch.epoch),
         };
-        producer.remember(BatchMetadata {
+        producer.add_batch(BatchMetadata {
             first: batch.first,
             last: batch.last,
             base,
@@ -317,7 +323,7 @@ impl Producers {
         appended: Timestamp,
     ) -> Option<AbortedTransaction> {
         let id = marker.producer;
-        let previous = self.known.get(&id).map(|known| **known);
+        let previous = self.by_id.get(&id).map(|existing| **existing);
         let mut producer = previous.unwrap_or(Producer::new(marker.epoch));
         producer.mark(marker, appended);
         self.replace(id, offset, producer, previous);
@@ -336,13 +342,13 @@ impl Producers {
     }
 
     /// Invalidates all guards, because another broker is the leader.
-    pub(crate) fn release_all(&mut self) {
+    pub(crate) fn release_all_guards(&mut self) {
         self.guards.clear();
     }
 
     /// Takes over from `before`, the state before a truncation. All of its guards become invalid.
-    pub(crate) fn succeed(&mut self, before: &Self) {
-        self.guards.succeed(&before.guards);
+    pub(crate) fn continue_from(&mut self, before: &Self) {
+        self.guards.continue_from(&before.guards);
     }
 
     /// Discards the undo information below `end`, which a failed write can no longer roll back.
@@ -364,7 +370,7 @@ impl Producers {
     pub(crate) fn roll_back(&mut self, end: Offset) {
         while self.undo.back().is_some_and(|undo| undo.base >= end) {
             let undo = self.undo.pop_back().expect("the loop found the entry");
-            if let Some(undone) = self.known.remove(&undo.id) {
+            if let Some(undone) = self.by_id.remove(&undo.id) {
                 self.by_age.remove(&(undone.last_appended(), undo.id));
             }
             if let Some(previous) = undo.previous {
@@ -381,16 +387,16 @@ impl Producers {
         while let Some(&(_, id)) = self.by_age.first().filter(|(at, _)| *at < oldest) {
             self.by_age.pop_first();
             let active = self
-                .known
+                .by_id
                 .get(&id)
-                .map(|known| match known.transaction.open {
+                .map(|producer| match producer.transaction.open {
                     Some(_) => now,
-                    None => known.last_appended(),
+                    None => producer.last_appended(),
                 });
             if let Some(at) = active.filter(|at| *at >= oldest) {
                 self.by_age.insert((at, id));
             } else {
-                self.known.remove(&id);
+                self.by_id.remove(&id);
             }
         }
     }
@@ -402,11 +408,11 @@ impl Producers {
     }
 
     pub(crate) fn contains(&self, id: ProducerId) -> bool {
-        self.known.contains_key(&id)
+        self.by_id.contains_key(&id)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.known.len()
+        self.by_id.len()
     }
 
     /// Returns the first offset of the oldest transaction that is open or whose marker is not
@@ -420,13 +426,13 @@ impl Producers {
         if self.unstable.is_empty() {
             return None;
         }
-        let open = self.known.values();
-        open.filter_map(|known| known.transaction.open).min()
+        let open = self.by_id.values();
+        open.filter_map(|producer| producer.transaction.open).min()
     }
 
     /// Iterates over all producers in id order.
     pub(crate) fn active(&self) -> impl Iterator<Item = ActiveProducer> {
-        self.known.iter().map(|(id, producer)| ActiveProducer {
+        self.by_id.iter().map(|(id, producer)| ActiveProducer {
             id: *id,
             epoch: producer.epoch,
             last: producer.batches().last().map(|batch| batch.last),
@@ -440,7 +446,7 @@ impl Producers {
     /// Iterates over the base offset of each producer's last batch.
     pub(crate) fn newest_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> {
         let newest = |producer: &Producer| producer.batches().last().map(|batch| batch.base);
-        self.known
+        self.by_id
             .iter()
             .filter_map(move |(id, producer)| Some((*id, newest(producer)?)))
     }
@@ -452,18 +458,18 @@ impl Producers {
         producer: Producer,
         previous: Option<Producer>,
     ) {
-        match self.known.get_mut(&id) {
-            Some(known) => **known = producer,
+        match self.by_id.get_mut(&id) {
+            Some(existing) => **existing = producer,
             None => self.insert(id, producer),
         }
         self.undo.push_back(Undo { base, id, previous });
     }
 
     fn insert(&mut self, id: ProducerId, producer: Producer) {
-        if is_planted(Planted::EvictedProducers) && self.known.len() >= 10_000 {
-            self.known.pop_first();
+        if is_planted(Planted::EvictedProducers) && self.by_id.len() >= 10_000 {
+            self.by_id.pop_first();
         }
         self.by_age.insert((producer.last_appended(), id));
-        self.known.insert(id, Box::new(producer));
+        self.by_id.insert(id, Box::new(producer));
     }
 }

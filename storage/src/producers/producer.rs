@@ -47,7 +47,7 @@ pub(crate) struct Producer {
 
 impl Producer {
     pub(super) const fn new(epoch: ProducerEpoch) -> Self {
-        let none = BatchMetadata {
+        let empty = BatchMetadata {
             first: Sequence(0),
             last: Sequence(0),
             base: Offset(0),
@@ -57,20 +57,20 @@ impl Producer {
         Self {
             epoch,
             len: 0,
-            batches: [none; REMEMBERED_BATCHES],
+            batches: [empty; REMEMBERED_BATCHES],
             transaction: TransactionState::NONE,
         }
     }
 
     /// Returns the producer in a new epoch, without its batches.
-    pub(super) const fn renewed(&self, epoch: ProducerEpoch) -> Self {
+    pub(super) const fn with_epoch(&self, epoch: ProducerEpoch) -> Self {
         Self {
             transaction: self.transaction,
             ..Self::new(epoch)
         }
     }
 
-    pub(super) fn remember(&mut self, batch: BatchMetadata) {
+    pub(super) fn add_batch(&mut self, batch: BatchMetadata) {
         if usize::from(self.len) == REMEMBERED_BATCHES {
             self.batches.rotate_left(1);
             self.len -= 1;
@@ -121,9 +121,10 @@ impl Producer {
 
     /// Returns the remembered batch that `batch` duplicates, if any.
     pub(super) fn find(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
-        let same = |known: &&BatchMetadata| known.first == batch.first && known.last == batch.last;
-        let known = self.batches().iter().find(same);
-        known.filter(|_| batch.epoch == self.epoch).copied()
+        let is_duplicate =
+            |cached: &&BatchMetadata| cached.first == batch.first && cached.last == batch.last;
+        let cached = self.batches().iter().find(is_duplicate);
+        cached.filter(|_| batch.epoch == self.epoch).copied()
     }
 
     /// Returns the last batch, if it belongs to `epoch`.
@@ -150,7 +151,7 @@ impl Producer {
         let is_full = usize::from(self.len) == REMEMBERED_BATCHES;
         let last = newest.last;
         Err(match is_full && is_after(oldest.first, batch.last) {
-            true => SequenceError::Forgotten { id, first },
+            true => SequenceError::TooOld { id, first },
             false => SequenceError::OutOfOrder { id, first, last },
         })
     }

@@ -17,7 +17,7 @@ pub enum SequenceError {
     },
     /// The batch is older than the last five.
     #[error("sequence {first} of producer {id} is older than the retained batches")]
-    Forgotten {
+    TooOld {
         /// The producer.
         id: ProducerId,
         /// Sequence of the batch's first record.
@@ -82,7 +82,7 @@ impl SequenceError {
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::OutOfOrder { .. } | Self::Overtakes { .. } => ErrorCode::OutOfOrderSequenceNumber,
-            Self::Forgotten { .. } => ErrorCode::DuplicateSequenceNumber,
+            Self::TooOld { .. } => ErrorCode::DuplicateSequenceNumber,
             Self::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
             Self::NoTransaction { .. } | Self::InTransaction { .. } => ErrorCode::InvalidTxnState,
             // Every client retries after this code, and knows that the batch was not stored.

@@ -32,17 +32,17 @@ enum Form {
 
 /// Appends all producers to `out`, ordered by id.
 pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
-    let known = &producers.known;
+    let by_id = &producers.by_id;
     let count = |n: usize| u32::try_from(n).expect("the producers of a log are far below 2^32");
     let form = form_of(producers);
     if form == Form::WithTransactions {
         out.extend(TRANSACTIONS_MAGIC.to_le_bytes());
     }
-    out.extend(count(known.len()).to_le_bytes());
+    out.extend(count(by_id.len()).to_le_bytes());
     if form == Form::WithTransactions {
         out.extend(count(producers.unstable.ended().len()).to_le_bytes());
     }
-    for (id, producer) in known {
+    for (id, producer) in by_id {
         out.extend(id.0.to_le_bytes());
         out.extend(producer.epoch.0.to_le_bytes());
         out.extend((producer.batches().len() as u16).to_le_bytes());
@@ -62,7 +62,10 @@ pub(crate) fn encode(producers: &Producers, out: &mut Vec<u8>) {
 
 /// Returns the format that these producers require.
 fn form_of(producers: &Producers) -> Form {
-    let mut states = producers.known.values().map(|known| known.transaction);
+    let mut states = producers
+        .by_id
+        .values()
+        .map(|producer| producer.transaction);
     match producers.unstable.is_empty() && states.all(|state| state == TransactionState::NONE) {
         true => Form::Plain,
         false => Form::WithTransactions,
@@ -98,7 +101,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
         Some(magic) if u32::from_le_bytes(*magic) == TRANSACTIONS_MAGIC => Form::WithTransactions,
         _ => Form::Plain,
     };
-    let count = count_of(&mut from, form)?;
+    let count = decode_count(&mut from, form)?;
     let ended = match form {
         Form::Plain => 0,
         Form::WithTransactions => from.count(ENDED_LEN)?,
@@ -106,7 +109,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
     let mut producers = Producers::default();
     for _ in 0..count {
         let (id, producer) = decode_producer(&mut from, form)?;
-        let last = producers.known.last_key_value();
+        let last = producers.by_id.last_key_value();
         if last.is_some_and(|(last, _)| *last >= id) {
             return Err(DecodeError::Content("producers out of order"));
         }
@@ -125,7 +128,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Producers, DecodeError> {
 }
 
 /// Reads the number of producers.
-fn count_of(from: &mut Decoder<'_>, form: Form) -> Result<usize, DecodeError> {
+fn decode_count(from: &mut Decoder<'_>, form: Form) -> Result<usize, DecodeError> {
     match form {
         Form::Plain => from.count(PRODUCER_LEN),
         Form::WithTransactions => {
@@ -155,7 +158,7 @@ fn decode_producer(
         };
     }
     for _ in 0..batches {
-        producer.remember(decode_batch(from)?);
+        producer.add_batch(decode_batch(from)?);
     }
     Ok((id, producer))
 }
@@ -185,9 +188,9 @@ fn decode_ended(
         producers.unstable.begin(first);
         producers.unstable.end(first, marker);
     }
-    let open = producers.known.values();
+    let open = producers.by_id.values();
     let open = open
-        .filter(|known| known.transaction.open.is_some())
+        .filter(|producer| producer.transaction.open.is_some())
         .count();
     match producers.unstable.is_consistent(open) {
         true if form_of(producers) == form => Ok(()),
@@ -232,7 +235,7 @@ mod tests {
         ]
         .concat();
         assert_eq!(bytes, golden);
-        assert_eq!(decode(&bytes).unwrap().known, one_producer().known);
+        assert_eq!(decode(&bytes).unwrap().by_id, one_producer().by_id);
     }
 
     #[test]
@@ -250,7 +253,7 @@ mod tests {
     fn a_count_without_bytes_reserves_nothing() {
         assert_eq!(
             decode(&u32::MAX.to_le_bytes()).unwrap_err(),
-            DecodeError::Short
+            DecodeError::Truncated
         );
     }
 
@@ -304,7 +307,7 @@ mod tests {
         .concat();
         assert_eq!(bytes, golden);
         let (read, written) = (decode(&bytes).unwrap(), with_transactions());
-        assert_eq!(read.known, written.known);
+        assert_eq!(read.by_id, written.by_id);
         assert_eq!(read.unstable, written.unstable);
         for len in 0..bytes.len() {
             assert!(decode(&bytes[..len]).is_err(), "prefix of {len}");

@@ -14,7 +14,7 @@ fn batch(epoch: i16, first: i32, last: i32) -> ProducerBatch {
 }
 
 /// Ten records a batch, sequences as offsets.
-fn after(batches: i32) -> Producers {
+fn with_batches(batches: i32) -> Producers {
     let mut producers = Producers::default();
     for n in 0..batches {
         let batch = batch(0, n * 10, n * 10 + 9);
@@ -31,11 +31,11 @@ fn code(producers: &Producers, batch: ProducerBatch) -> ErrorCode {
 
 #[test]
 fn the_last_five_batches_are_recognised() {
-    let producers = after(6);
-    let Ok(Verdict::Duplicate(found)) = producers.check(&batch(0, 10, 19), None) else {
+    let producers = with_batches(6);
+    let Ok(Verdict::Duplicate(original)) = producers.check(&batch(0, 10, 19), None) else {
         panic!("the second of six batches is remembered");
     };
-    assert_eq!((found.base, found.next), (Offset(10), Offset(20)));
+    assert_eq!((original.base, original.next), (Offset(10), Offset(20)));
     assert_eq!(
         code(&producers, batch(0, 0, 9)),
         ErrorCode::DuplicateSequenceNumber
@@ -44,22 +44,22 @@ fn the_last_five_batches_are_recognised() {
 
 #[test]
 fn the_next_batch_and_cached_batches_are_in_sequence() {
-    let producers = after(6);
-    let is_in_turn = |id, epoch, first| {
-        producers.is_in_turn(&ProducerStamp {
+    let producers = with_batches(6);
+    let is_in_sequence = |id, epoch, first| {
+        producers.is_in_sequence(&ProducerStamp {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
             base_sequence: Sequence(first),
         })
     };
-    assert!(is_in_turn(7, 0, 60) && is_in_turn(7, 0, 50) && is_in_turn(7, 0, 10));
-    assert!(!is_in_turn(7, 0, 70) && !is_in_turn(7, 0, 0));
-    assert!(!is_in_turn(7, 1, 60) && !is_in_turn(8, 0, 60));
+    assert!(is_in_sequence(7, 0, 60) && is_in_sequence(7, 0, 50) && is_in_sequence(7, 0, 10));
+    assert!(!is_in_sequence(7, 0, 70) && !is_in_sequence(7, 0, 0));
+    assert!(!is_in_sequence(7, 1, 60) && !is_in_sequence(8, 0, 60));
 }
 
 #[test]
 fn only_cached_batches_have_an_offset() {
-    let producers = after(6);
+    let producers = with_batches(6);
     for (epoch, first, offset) in [
         (0, 50, Some(50)),
         (0, 0, None),
@@ -77,7 +77,7 @@ fn only_cached_batches_have_an_offset() {
 
 #[test]
 fn gaps_and_overlaps_are_out_of_order() {
-    let producers = after(2);
+    let producers = with_batches(2);
     assert_eq!(
         code(&producers, batch(0, 21, 30)),
         ErrorCode::OutOfOrderSequenceNumber
@@ -98,7 +98,7 @@ fn gaps_and_overlaps_are_out_of_order() {
 
 #[test]
 fn epochs_fence_and_begin_at_sequence_zero() {
-    let mut producers = after(1);
+    let mut producers = with_batches(1);
     assert_eq!(
         code(&producers, batch(1, 10, 19)),
         ErrorCode::OutOfOrderSequenceNumber
@@ -133,8 +133,8 @@ fn sequences_wrap() {
 
 #[test]
 fn unconfirmed_state_is_rolled_back_exactly() {
-    let mut producers = after(6);
-    let before = producers.known.clone();
+    let mut producers = with_batches(6);
+    let before = producers.by_id.clone();
     producers.confirm_below(Offset(60));
     for n in 6..13 {
         let base = Offset(n as u64 * 10);
@@ -146,27 +146,27 @@ fn unconfirmed_state_is_rolled_back_exactly() {
         );
     }
     producers.roll_back(Offset(60));
-    assert_eq!(producers.known, before);
+    assert_eq!(producers.by_id, before);
     assert!(producers.undo.is_empty());
 }
 
 #[test]
 fn a_sequence_reset_clears_cached_batches() {
-    let mut producers = after(3);
+    let mut producers = with_batches(3);
     producers.record(&batch(0, 0, 9), Offset(30), Offset(40), Timestamp(9));
     assert_eq!(
         producers.check(&batch(0, 10, 19), None),
         Ok(Verdict::Append)
     );
-    let Ok(Verdict::Duplicate(found)) = producers.check(&batch(0, 0, 9), None) else {
+    let Ok(Verdict::Duplicate(original)) = producers.check(&batch(0, 0, 9), None) else {
         panic!("the new batch is remembered");
     };
-    assert_eq!(found.base, Offset(30));
+    assert_eq!(original.base, Offset(30));
 }
 
 #[test]
 fn idle_producers_expire() {
-    let mut producers = after(3);
+    let mut producers = with_batches(3);
     producers.expire(Timestamp(1002), 1000);
     assert_eq!(producers.len(), 1);
     producers.expire(Timestamp(1003), 1000);
@@ -174,10 +174,10 @@ fn idle_producers_expire() {
 }
 
 #[test]
-fn a_producer_expires_by_its_last_batch_also_after_a_snapshot_or_a_rollback() {
+fn producer_expiry_uses_last_batch_after_snapshot_or_rollback() {
     let mut bytes = Vec::new();
-    encode(&after(3), &mut bytes);
-    let mut rolled_back = after(6);
+    encode(&with_batches(3), &mut bytes);
+    let mut rolled_back = with_batches(6);
     rolled_back.roll_back(Offset(30));
     for mut producers in [decode(&bytes).unwrap(), rolled_back] {
         producers.expire(Timestamp(1002), 1000);
@@ -188,8 +188,8 @@ fn a_producer_expires_by_its_last_batch_also_after_a_snapshot_or_a_rollback() {
 }
 
 #[test]
-fn a_producer_that_is_rolled_back_leaves_nothing() {
-    let mut producers = after(3);
+fn rollback_removes_a_new_producer() {
+    let mut producers = with_batches(3);
     producers.roll_back(Offset(0));
     assert_eq!((producers.len(), producers.by_age.len()), (0, 0));
 }

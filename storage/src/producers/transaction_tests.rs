@@ -191,8 +191,12 @@ fn markers_are_validated() {
             true => leader.produce(&batch(7, 5, 0), Tv1),
             false => assert_eq!(leader.append(&plain(7, 5, 0), None), Ok(())),
         }
-        let taken = leader.mark(&marker(7, epoch, Commit, 1), version);
-        assert_eq!(taken.map(|_| ()), expected, "{version:?} {is_open} {epoch}");
+        let result = leader.mark(&marker(7, epoch, Commit, 1), version);
+        assert_eq!(
+            result.map(|_| ()),
+            expected,
+            "{version:?} {is_open} {epoch}"
+        );
     }
 }
 
@@ -208,7 +212,7 @@ fn markers_from_a_fenced_coordinator_are_rejected() {
 }
 
 #[test]
-fn a_repeated_marker_aborts_nothing_more() {
+fn a_duplicate_marker_aborts_no_transaction() {
     let mut leader = Leader::default();
     leader.produce(&batch(7, 0, 0), Tv2);
     assert_eq!(leader.mark(&marker(7, 1, Abort, 1), Tv2), Ok(Some(0)));
@@ -221,14 +225,14 @@ fn rolled_back_batches_neither_begin_nor_end_a_transaction() {
     leader.produce(&batch(7, 0, 0), Tv1);
     leader.produce(&batch(8, 0, 0), Tv1);
     leader.producers.confirm_below(Offset(20));
-    let before = leader.producers.known.clone();
+    let before = leader.producers.by_id.clone();
     let unstable = leader.producers.unstable.clone();
     leader.mark(&marker(7, 0, Abort, 1), Tv1).unwrap();
     leader.produce(&batch(9, 0, 0), Tv1);
     leader.mark(&marker(8, 0, Commit, 1), Tv1).unwrap();
     leader.produce(&batch(7, 0, 10), Tv1);
     leader.producers.roll_back(Offset(20));
-    assert_eq!(leader.producers.known, before);
+    assert_eq!(leader.producers.by_id, before);
     assert_eq!(leader.producers.unstable, unstable);
 }
 

@@ -19,9 +19,9 @@ impl ProducerSnapshot {
     /// [`DecodeError`] if they are malformed, or describe a batch at or after `offset`.
     pub fn check(offset: Offset, bytes: Bytes) -> Result<Self, DecodeError> {
         let producers = decode(&bytes)?;
-        let known = || producers.known.values();
-        let mut batches = known().flat_map(|producer| producer.batches());
-        let open = known().filter_map(|producer| producer.transaction.open);
+        let entries = || producers.by_id.values();
+        let mut batches = entries().flat_map(|producer| producer.batches());
+        let open = entries().filter_map(|producer| producer.transaction.open);
         let markers = producers.unstable.ended().iter().map(|ended| ended.marker);
         if batches.any(|batch| batch.next > offset) || open.chain(markers).any(|at| at >= offset) {
             return Err(DecodeError::Content("a batch after the snapshot's offset"));
@@ -32,10 +32,10 @@ impl ProducerSnapshot {
     /// Returns a snapshot without producers.
     #[must_use]
     pub fn empty(offset: Offset) -> Self {
-        Self::of(offset, &Producers::default())
+        Self::from_producers(offset, &Producers::default())
     }
 
-    pub(crate) fn of(offset: Offset, producers: &Producers) -> Self {
+    pub(crate) fn from_producers(offset: Offset, producers: &Producers) -> Self {
         let mut bytes = Vec::new();
         encode(producers, &mut bytes);
         let bytes = bytes.into();
@@ -56,7 +56,7 @@ impl ProducerSnapshot {
             producers.unstable.begin(first);
             producers.insert(id, producer);
         }
-        Self::of(offset, &producers)
+        Self::from_producers(offset, &producers)
     }
 
     /// Returns the offset of the first batch that the snapshot does not include.

@@ -7,21 +7,21 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// A transaction whose marker may still be truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ended {
+pub(super) struct EndedTransaction {
     pub(super) marker: Offset,
     pub(super) first: Offset,
 }
 
 /// The open transactions, and the ended ones with uncommitted markers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Unstable {
+pub(super) struct UnstableTransactions {
     /// The first offsets of all unstable transactions.
     firsts: BTreeSet<Offset>,
     /// The ended transactions, ordered by marker offset.
-    ended: VecDeque<Ended>,
+    ended: VecDeque<EndedTransaction>,
 }
 
-impl Unstable {
+impl UnstableTransactions {
     pub(super) fn begin(&mut self, first: Offset) {
         self.firsts.insert(first);
     }
@@ -32,7 +32,7 @@ impl Unstable {
             self.firsts.remove(&first);
             return;
         }
-        self.ended.push_back(Ended { marker, first });
+        self.ended.push_back(EndedTransaction { marker, first });
     }
 
     /// Removes the transactions whose markers are below the committed offset `end`.
@@ -63,7 +63,7 @@ impl Unstable {
         self.firsts.len() == self.ended.len() + open
     }
 
-    pub(super) fn ended(&self) -> &VecDeque<Ended> {
+    pub(super) fn ended(&self) -> &VecDeque<EndedTransaction> {
         &self.ended
     }
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use millrace_model::{LeaderEpoch, Offset, TopicSettings};
 use millrace_storage::disk::{Disk, Durability, File, OpenMode};
 
-use crate::damage::{FRAME, check, place, segments};
+use crate::damage::{FRAME, check, magic_position, segments};
 use crate::support::{Machine, frame, now, stamp};
 
 const FRAMES: u64 = 300;
@@ -58,7 +58,7 @@ fn a_damaged_checkpoint_is_ignored() {
 fn a_checkpoint_reveals_a_shortened_segment() {
     let machine = closed();
     let (disk, path) = (machine.disk.clone(), segments(&machine).remove(0).0);
-    let len = place(&machine, &path, b"MRW1", 200);
+    let len = magic_position(&machine, &path, b"MRW1", 200);
     machine.run(async move {
         let file = disk.open(&path, OpenMode::Write(Durability::OnSync)).await;
         file.unwrap().truncate(len).await.unwrap();

@@ -6,7 +6,7 @@ use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::disk::Disk;
 use millrace_storage::{CopyRequest, ReplicaRun, ReplicaSource, Replicas};
 
-use crate::damage::{MemoryLog, check, place, segments, skip};
+use crate::damage::{MemoryLog, check, magic_position, segments, skip};
 use crate::support::{ID, Machine, now, small};
 
 const FRAMES: u64 = 100;
@@ -36,7 +36,7 @@ fn flip(machine: &Machine, segment: usize, frame: usize) {
     let path = &segments(machine)[segment].0;
     machine
         .disk
-        .flip(path, place(machine, path, b"MRF1", frame) + 100, 0)
+        .flip(path, magic_position(machine, path, b"MRF1", frame) + 100, 0)
         .unwrap();
 }
 
@@ -67,7 +67,8 @@ async fn repair(log: MemoryLog, source: MemoryLog) -> Option<u64> {
 fn a_flipped_bit_copies_one_frame() {
     let ((mut machine, _), (_other, source)) = (filled(1, 1), filled(2, 1));
     let path = segments(&machine).remove(1).0;
-    let frame_len = place(&machine, &path, b"MRW1", 4) - place(&machine, &path, b"MRF1", 3);
+    let frame_len =
+        magic_position(&machine, &path, b"MRW1", 4) - magic_position(&machine, &path, b"MRF1", 3);
     flip(&machine, 1, 3);
     let (log, _) = machine.restart();
     assert_eq!(machine.run(repair(log.clone(), source)), Some(frame_len));
@@ -111,7 +112,7 @@ fn a_missing_first_segment_is_copied_or_reported() {
 fn deleted_frames_need_no_source() {
     let ((mut machine, log), (other, source)) = (filled(1, 1), filled(2, 1));
     let start = Offset(50);
-    let kept = ReplicaRun::check(ID, vec![other.read_all(&source, start).into()]).unwrap();
+    let retained = ReplicaRun::check(ID, vec![other.read_all(&source, start).into()]).unwrap();
     machine
         .run(async move { log.set_log_start(start).await })
         .unwrap();
@@ -119,7 +120,7 @@ fn deleted_frames_need_no_source() {
     other
         .run(async move { restarted.reset(start).await })
         .unwrap();
-    source.append_replica(now(), &kept).unwrap();
+    source.append_replica(now(), &retained).unwrap();
     other.write(&source);
     (2..8).for_each(|frame| flip(&machine, 0, frame));
     let (log, _) = machine.restart();

@@ -30,10 +30,10 @@ pub struct Machine {
 
 impl Machine {
     pub fn new(seed: u64, settings: TopicSettings) -> Self {
-        Self::on(MemoryDisk::new(seed), seed, settings, 1)
+        Self::with_disk(MemoryDisk::new(seed), seed, settings, 1)
     }
 
-    pub fn on(disk: MemoryDisk, seed: u64, settings: TopicSettings, epoch: u32) -> Self {
+    pub fn with_disk(disk: MemoryDisk, seed: u64, settings: TopicSettings, epoch: u32) -> Self {
         let storage = Storage::new(disk.clone(), PathBuf::from("/data"), limits());
         let tasks = LocalTasks::new(seed);
         Self {
@@ -135,9 +135,9 @@ pub fn frame(base: u64, stamp: Option<ProducerStamp>) -> Bytes {
     let mut builder = BatchBuilder::new();
     for offset in base..base + 10 {
         let timestamp = Timestamp(900_000 + offset as i64);
-        let none: [Header<'_>; 0] = [];
+        let no_headers: [Header<'_>; 0] = [];
         builder
-            .append(None, Some(&value(offset)), none, timestamp)
+            .append(None, Some(&value(offset)), no_headers, timestamp)
             .unwrap();
     }
     let mut out = BytesMut::new();

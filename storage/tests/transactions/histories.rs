@@ -46,8 +46,8 @@ fn step(world: &mut World, random: &mut Rng) {
         85..93 => {
             world.write();
             let ends = world.entries.iter().map(model::Entry::next);
-            let above: Vec<_> = ends.filter(|end| *end >= world.high_watermark).collect();
-            if let Some(high_watermark) = random.choice(above) {
+            let candidates: Vec<_> = ends.filter(|end| *end >= world.high_watermark).collect();
+            if let Some(high_watermark) = random.choice(candidates) {
                 world.commit(high_watermark);
             }
         }
@@ -56,8 +56,8 @@ fn step(world: &mut World, random: &mut Rng) {
         96..98 => {
             world.write();
             let ends = world.entries.iter().map(model::Entry::next);
-            let above: Vec<_> = ends.filter(|end| *end >= world.high_watermark).collect();
-            if let Some(to) = random.choice(above) {
+            let candidates: Vec<_> = ends.filter(|end| *end >= world.high_watermark).collect();
+            if let Some(to) = random.choice(candidates) {
                 world.truncate(to);
             }
         }
@@ -79,12 +79,14 @@ fn check(world: &World, random: &mut Rng, context: &str) {
     match world.machine.settings.cleanup_policy.compacts() {
         // Compaction may have removed a transaction entirely.
         true => assert!(
-            reported.iter().all(|one| expected.contains(one)),
+            reported
+                .iter()
+                .all(|transaction| expected.contains(transaction)),
             "{context}"
         ),
         false => assert_eq!(reported, expected, "{context}, {from} to {to}"),
     }
-    let seen = world.read(from, random.usize(1..4_000));
+    let consumed = world.read(from, random.usize(1..4_000));
     let expected = world.expected(from);
     let context = &format!(
         "{context}, from {from}: told {:?}, model {:?}\n{entries:?}",
@@ -93,11 +95,13 @@ fn check(world: &World, random: &mut Rng, context: &str) {
     );
     match world.machine.settings.cleanup_policy.compacts() {
         true => {
-            let counts = seen.iter().all(|(at, key)| expected.get(at) == Some(key));
-            assert!(counts, "{context}: {seen:?}\n{expected:?}\n");
-            assert_eq!(newest(&seen), newest(&expected), "{context}");
+            let counts = consumed
+                .iter()
+                .all(|(at, key)| expected.get(at) == Some(key));
+            assert!(counts, "{context}: {consumed:?}\n{expected:?}\n");
+            assert_eq!(newest(&consumed), newest(&expected), "{context}");
         }
-        false => assert_eq!(seen, expected, "{context}"),
+        false => assert_eq!(consumed, expected, "{context}"),
     }
 }
 
@@ -133,8 +137,12 @@ fn check_follower(world: &World, context: &str) {
         assert_eq!(reported, world.aborted(0, end.0), "{context}");
     }
     let bounds = (0, end.0);
-    let seen = super::reader::read_committed(&machine, &copy, bounds, 2_000);
-    assert_eq!(newest(&seen), newest(&world.read(0, 2_000)), "{context}");
+    let consumed = super::reader::read_committed(&machine, &copy, bounds, 2_000);
+    assert_eq!(
+        newest(&consumed),
+        newest(&world.read(0, 2_000)),
+        "{context}"
+    );
 }
 
 #[test]

@@ -51,13 +51,15 @@ impl Transaction {
 
 /// All transactions, by their first offsets.
 pub(crate) fn transactions(entries: &[Entry]) -> Vec<Transaction> {
-    let mut found: Vec<Transaction> = Vec::new();
+    let mut transactions: Vec<Transaction> = Vec::new();
     for entry in entries {
         let Some(producer) = entry.id() else { continue };
-        let is_open = |one: &&mut Transaction| one.producer == producer && one.end.is_none();
-        match (entry.kind, found.iter_mut().find(is_open)) {
+        let is_open = |transaction: &&mut Transaction| {
+            transaction.producer == producer && transaction.end.is_none()
+        };
+        match (entry.kind, transactions.iter_mut().find(is_open)) {
             (Kind::Commit | Kind::Abort, Some(open)) => open.end = Some((entry.base, entry.kind)),
-            (Kind::InTransaction, None) => found.push(Transaction {
+            (Kind::InTransaction, None) => transactions.push(Transaction {
                 producer,
                 first: entry.base,
                 end: None,
@@ -65,14 +67,21 @@ pub(crate) fn transactions(entries: &[Entry]) -> Vec<Transaction> {
             _ => {}
         }
     }
-    found
+    transactions
 }
 
 /// Computes the last stable offset from its definition.
 pub(crate) fn last_stable(entries: &[Entry], start: u64, high_watermark: u64) -> u64 {
-    let undecided = |one: &Transaction| one.end.is_none_or(|(marker, _)| marker >= high_watermark);
-    let all = transactions(entries);
-    let first = all.iter().filter(|one| undecided(one)).map(|one| one.first);
+    let is_undecided = |transaction: &Transaction| {
+        transaction
+            .end
+            .is_none_or(|(marker, _)| marker >= high_watermark)
+    };
+    let all_transactions = transactions(entries);
+    let first = all_transactions
+        .iter()
+        .filter(|transaction| is_undecided(transaction))
+        .map(|transaction| transaction.first);
     first
         .min()
         .map_or(high_watermark, |first| first.max(start).min(high_watermark))
@@ -80,8 +89,8 @@ pub(crate) fn last_stable(entries: &[Entry], start: u64, high_watermark: u64) ->
 
 /// Returns the aborted transactions in a range, as a log reports them.
 pub(crate) fn aborted(entries: &[Entry], from: u64, to: u64) -> Vec<(i64, u64, u64)> {
-    let all = transactions(entries);
-    let aborted = all.iter().filter_map(Transaction::aborted);
+    let all_transactions = transactions(entries);
+    let aborted = all_transactions.iter().filter_map(Transaction::aborted);
     aborted
         .filter(|(_, first, marker)| *marker >= from && *first < to)
         .collect()
@@ -110,10 +119,10 @@ pub(crate) fn next_stamp(entries: &[Entry], id: i64) -> (i16, i32) {
     let mut current = None;
     for entry in entries.iter().rev().filter(|entry| entry.id() == Some(id)) {
         let (_, epoch, sequence) = entry.producer.unwrap();
-        let known = *current.get_or_insert(epoch);
+        let current_epoch = *current.get_or_insert(epoch);
         if matches!(entry.kind, Kind::Plain | Kind::InTransaction) {
             let next = sequence + entry.keys.len() as i32;
-            return (known, if epoch == known { next } else { 0 });
+            return (current_epoch, if epoch == current_epoch { next } else { 0 });
         }
     }
     (current.unwrap_or(0), 0)

@@ -16,7 +16,7 @@ pub(crate) fn read_committed(
 ) -> BTreeMap<u64, u64> {
     let log = log.clone();
     machine.run(async move {
-        let (mut at, mut seen) = (Offset(from), BTreeMap::new());
+        let (mut at, mut consumed) = (Offset(from), BTreeMap::new());
         loop {
             let stable = log.last_stable_offset(Offset(high_watermark));
             if at >= stable {
@@ -24,7 +24,7 @@ pub(crate) fn read_committed(
                     at == stable || at == Offset(from),
                     "nothing above it is read"
                 );
-                return seen;
+                return consumed;
             }
             let runs = log.read(at, max_bytes, stable).await.unwrap();
             let next = runs.last().expect("there is more").next;
@@ -35,28 +35,28 @@ pub(crate) fn read_committed(
                 .flat_map(|run| run.as_bytes())
                 .copied()
                 .collect();
-            take_in(&bytes, aborted, at, &mut seen);
+            process_response(&bytes, aborted, at, &mut consumed);
             at = next;
         }
     })
 }
 
 /// Processes one response as a client does.
-fn take_in(
+fn process_response(
     mut bytes: &[u8],
     aborted: Vec<AbortedTransaction>,
     position: Offset,
-    seen: &mut BTreeMap<u64, u64>,
+    consumed: &mut BTreeMap<u64, u64>,
 ) {
     assert!(aborted.is_sorted_by_key(|aborted| aborted.first));
-    let (mut to_come, mut dropped) = (VecDeque::from(aborted), BTreeSet::new());
+    let (mut pending_aborts, mut dropped) = (VecDeque::from(aborted), BTreeSet::new());
     let mut scratch = Decompressor::new();
     while !bytes.is_empty() {
         let frame = Frame::check_stored(bytes, ID.checksum_seed()).unwrap();
         bytes = &bytes[frame.len()..];
         let (batch, last) = (frame.batch(), frame.header().last_offset());
         let (producer, attributes) = (batch.header().producer_id, batch.header().attributes);
-        while let Some(aborted) = to_come.pop_front_if(|aborted| aborted.first <= last) {
+        while let Some(aborted) = pending_aborts.pop_front_if(|aborted| aborted.first <= last) {
             dropped.insert(aborted.producer);
         }
         if let Some(marker) = TransactionMarker::of(&batch) {
@@ -72,7 +72,7 @@ fn take_in(
             let record = record.unwrap();
             if record.offset >= position {
                 let key = u32::from_be_bytes(record.key.unwrap().try_into().unwrap());
-                seen.insert(record.offset.0, key.into());
+                consumed.insert(record.offset.0, key.into());
             }
         }
     }

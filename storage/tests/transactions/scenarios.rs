@@ -164,7 +164,7 @@ fn compaction_drops_aborted_records_and_ignores_marker_keys() {
         after
             .iter()
             .rev()
-            .find(|(_, of)| **of == key)
+            .find(|(_, record_key)| **record_key == key)
             .map(|(at, _)| *at)
     };
     assert_eq!(
@@ -285,7 +285,7 @@ fn twenty_thousand_open_transactions_survive_a_crash() {
     }
     world.write();
     let disk = world.machine.disk.crash(&mut fastrand::Rng::with_seed(1));
-    world.machine = crate::support::Machine::on(disk, 1, small(), 2);
+    world.machine = crate::support::Machine::with_disk(disk, 1, small(), 2);
     (world.log, _) = world.machine.open();
     let producers = world.log.producers();
     assert_eq!(producers.len(), 20_000);
@@ -310,8 +310,12 @@ fn a_log_without_transactions_keeps_its_format() {
     world.write();
     for (path, _) in world.machine.disk.files("/data".as_ref()) {
         let content = world.machine.disk.content(&path).unwrap();
-        let has = |magic: &[u8]| content.windows(4).any(|bytes| bytes == magic);
-        assert!(!has(b"MRX2") && !has(b"MRP2"), "{}", path.display());
+        let has_magic = |magic: &[u8]| content.windows(4).any(|bytes| bytes == magic);
+        assert!(
+            !has_magic(b"MRX2") && !has_magic(b"MRP2"),
+            "{}",
+            path.display()
+        );
     }
 }
 
@@ -340,7 +344,7 @@ fn a_restored_log_gets_its_offset_and_open_transactions_atomically() {
         machine.tasks.run_until_stalled();
         machine.tasks.kill_all();
         let disk = machine.disk.crash(&mut fastrand::Rng::with_seed(point));
-        let machine = Machine::on(disk, point, small(), 2);
+        let machine = Machine::with_disk(disk, point, small(), 2);
         let (log, _) = machine.open();
         if log.accepted_end() == Offset::ZERO {
             assert_eq!(log.producers(), []);

@@ -79,7 +79,7 @@ impl World {
     pub(crate) fn produce(&mut self, keys: &[u64]) {
         let frame = frame(keys, None, false);
         self.log.append(self.now(), &[frame]).unwrap();
-        self.note(keys, None, Kind::Plain);
+        self.record_entry(keys, None, Kind::Plain);
     }
 
     /// Appends a transactional batch. The coordinator accepts any verification.
@@ -100,7 +100,7 @@ impl World {
         let frame = frame(keys, Some(stamp), true);
         let appended = self.log.append_transactional(self.now(), &[frame], guard);
         assert_eq!(appended.unwrap().base_offset, Offset(self.end()));
-        self.note(keys, Some((id, epoch, sequence)), Kind::InTransaction);
+        self.record_entry(keys, Some((id, epoch, sequence)), Kind::InTransaction);
     }
 
     /// Appends a marker, even if the producer has no open transaction here.
@@ -109,7 +109,7 @@ impl World {
         let transactions = model::transactions(&self.entries);
         let is_open = transactions
             .iter()
-            .any(|one| one.producer == id && one.end.is_none());
+            .any(|transaction| transaction.producer == id && transaction.end.is_none());
         if version_of(id) == TransactionFlow::Tv2 && is_open {
             epoch += 1;
         }
@@ -124,10 +124,10 @@ impl World {
         };
         let appended = self.log.append_marker(self.now(), &marker, version_of(id));
         assert_eq!(appended.unwrap().base_offset, Offset(self.end()));
-        self.note(&[0], Some((id, epoch, -1)), kind);
+        self.record_entry(&[0], Some((id, epoch, -1)), kind);
     }
 
-    fn note(&mut self, keys: &[u64], producer: Option<(i64, i16, i32)>, kind: Kind) {
+    fn record_entry(&mut self, keys: &[u64], producer: Option<(i64, i16, i32)>, kind: Kind) {
         self.entries.push(Entry {
             base: self.end(),
             keys: keys.to_vec(),
@@ -145,7 +145,7 @@ impl World {
         assert!(high_watermark <= self.log.durable_end().0);
         self.high_watermark = self.high_watermark.max(high_watermark);
         self.log.compact_below(Offset(self.high_watermark));
-        self.log.keep_from(Offset(self.high_watermark));
+        self.log.retain_from(Offset(self.high_watermark));
     }
 
     pub(crate) fn write_and_commit(&mut self) {
@@ -154,7 +154,7 @@ impl World {
     }
 
     /// Truncates the model to the length of the log.
-    fn follow_log(&mut self) {
+    fn truncate_model(&mut self) {
         let end = self.log.accepted_end().0;
         assert!(
             end >= self.high_watermark,
@@ -180,11 +180,11 @@ impl World {
             .disk
             .crash(&mut fastrand::Rng::with_seed(after));
         let settings = TopicSettings::clone(&self.machine.settings);
-        self.machine = Machine::on(disk, self.seed, settings, self.machine.epoch + 1);
+        self.machine = Machine::with_disk(disk, self.seed, settings, self.machine.epoch + 1);
         let (log, report) = self.machine.open();
         assert_eq!(report.damaged_at, None, "{report:?}");
         self.log = log;
-        self.follow_log();
+        self.truncate_model();
     }
 
     /// Shuts down cleanly and restarts.
@@ -193,7 +193,7 @@ impl World {
         let (log, report) = self.machine.restart();
         assert_eq!(report.damaged_at, None, "{report:?}");
         self.log = log;
-        self.follow_log();
+        self.truncate_model();
     }
 
     pub(crate) fn truncate(&mut self, to: u64) {
@@ -203,7 +203,7 @@ impl World {
             .run(async move { log.truncate(Offset(to)).await });
         truncated.unwrap();
         assert_eq!(self.log.accepted_end(), Offset(to));
-        self.follow_log();
+        self.truncate_model();
     }
 
     pub(crate) fn delete_records(&mut self, to: u64) {
@@ -282,6 +282,12 @@ pub(crate) fn aborted_of(
         machine.run(async move { log.aborted_transactions(Offset(from)..Offset(to)).await });
     let aborted = aborted.unwrap().into_iter();
     aborted
-        .map(|one| (one.producer.0, one.first.0, one.marker.0))
+        .map(|transaction| {
+            (
+                transaction.producer.0,
+                transaction.first.0,
+                transaction.marker.0,
+            )
+        })
         .collect()
 }

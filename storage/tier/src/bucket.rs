@@ -19,7 +19,7 @@ pub trait Bucket {
     fn get(&self, key: &str, range: Option<Range<u64>>, priority: Priority) -> Pending<Object>;
 
     /// Lists the objects and directories directly below `directory`, in no particular order.
-    fn list(&self, directory: &str) -> Pending<Listed>;
+    fn list(&self, directory: &str) -> Pending<Listing>;
 
     /// Deletes objects. A missing object counts as deleted. After an error, any of them may remain.
     fn delete(&self, keys: Vec<String>) -> Pending<()>;
@@ -67,7 +67,7 @@ pub struct Object {
 
 /// The contents of a directory, as names without the directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
+pub struct Listing {
     /// The names of objects.
     pub objects: Vec<String>,
     /// The names of subdirectories.

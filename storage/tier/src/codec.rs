@@ -30,14 +30,14 @@ pub(crate) fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&T, &mut 
     items.iter().for_each(|item| put(item, out));
 }
 
-pub(crate) fn ensure(holds: bool, otherwise: &'static str) -> Result<(), FormatError> {
-    holds.then_some(()).ok_or(FormatError::Content(otherwise))
+pub(crate) fn ensure(condition: bool, message: &'static str) -> Result<(), FormatError> {
+    condition.then_some(()).ok_or(FormatError::Content(message))
 }
 
 /// Reads the content of an envelope.
-pub(crate) struct Fields<'a>(&'a [u8]);
+pub(crate) struct FieldReader<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     /// Validates the envelope at the start of `bytes`.
     pub(crate) fn open(bytes: &'a [u8], magic: [u8; 4], log: LogId) -> Result<Self, FormatError> {
         let mut header = Self(bytes);
@@ -55,9 +55,9 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], FormatError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(FormatError::Short)?;
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(FormatError::Short)?;
         self.0 = rest;
-        Ok(*taken)
+        Ok(*bytes)
     }
 
     pub(crate) fn u32(&mut self) -> Result<u32, FormatError> {

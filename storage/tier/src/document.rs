@@ -28,8 +28,8 @@ pub fn body(document: &[u8]) -> Result<&[u8], DocumentError> {
     let end = document.iter().position(|byte| *byte == b'\n');
     let (line, body) = document.split_at(end.ok_or(DocumentError::Damaged)? + 1);
     let line = String::from_utf8_lossy(line);
-    let mut words = line.split(' ');
-    match (words.next(), words.next()) {
+    let mut fields = line.split(' ');
+    match (fields.next(), fields.next()) {
         _ if line == header(body) => Ok(body),
         (Some(MAGIC), Some(version)) if version != VERSION => Err(DocumentError::Version),
         _ => Err(DocumentError::Damaged),

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 use millrace_model::{LogId, Offset, Timestamp};
 
-use crate::codec::{Fields, ensure, put_list, seal};
+use crate::codec::{FieldReader, ensure, put_list, seal};
 use crate::{FormatError, keys};
 
 const PAGE_MAGIC: [u8; 4] = *b"MRG1";
@@ -55,7 +55,7 @@ impl ObjectId {
         out.put_u32_le(self.level);
     }
 
-    pub(crate) fn read(fields: &mut Fields<'_>) -> Result<Self, FormatError> {
+    pub(crate) fn read(fields: &mut FieldReader<'_>) -> Result<Self, FormatError> {
         let id = Self {
             base: fields.offset()?,
             term: fields.u32()?,
@@ -132,7 +132,7 @@ impl Entry {
     }
 
     /// Reads a list of consecutive entries.
-    pub(crate) fn read_list(fields: &mut Fields<'_>) -> Result<Vec<Self>, FormatError> {
+    pub(crate) fn read_list(fields: &mut FieldReader<'_>) -> Result<Vec<Self>, FormatError> {
         let entries = fields.list(Self::read)?;
         ensure(
             are_consecutive(&entries),
@@ -145,7 +145,7 @@ impl Entry {
         Ok(entries)
     }
 
-    fn read(fields: &mut Fields<'_>) -> Result<Self, FormatError> {
+    fn read(fields: &mut FieldReader<'_>) -> Result<Self, FormatError> {
         let entry = Self {
             id: ObjectId::read(fields)?,
             index_len: fields.u32()?,
@@ -183,7 +183,7 @@ pub enum Seek {
 impl Seek {
     /// Returns the matching entry of a head or page, which may itself be a page.
     #[must_use]
-    pub fn among(self, entries: &[Entry]) -> Option<&Entry> {
+    pub fn find_in(self, entries: &[Entry]) -> Option<&Entry> {
         let rest = &entries[entries.partition_point(|entry| entry.end <= self.start())..];
         rest.iter()
             .find(|entry| self.accepts(entry.base(), entry.max_timestamp))
@@ -215,7 +215,7 @@ pub(crate) fn encode_page(log: LogId, id: ObjectId, entries: &[Entry]) -> Bytes 
 /// # Errors
 /// [`FormatError`] if the bytes are not the page `id` of this log.
 pub fn decode_page(bytes: &[u8], log: LogId, id: ObjectId) -> Result<Vec<Entry>, FormatError> {
-    let mut fields = Fields::open(bytes, PAGE_MAGIC, log)?;
+    let mut fields = FieldReader::open(bytes, PAGE_MAGIC, log)?;
     ensure(ObjectId::read(&mut fields)? == id, "it is another page")?;
     let entries = Entry::read_list(&mut fields)?;
     fields.finish()?;
@@ -223,7 +223,7 @@ pub fn decode_page(bytes: &[u8], log: LogId, id: ObjectId) -> Result<Vec<Entry>,
         entries.first().map(Entry::base) == Some(id.base),
         "it starts at another offset",
     )?;
-    let descends = entries.iter().all(|entry| entry.id.level + 1 == id.level);
-    ensure(descends, "an entry has the wrong level")?;
+    let are_children = entries.iter().all(|entry| entry.id.level + 1 == id.level);
+    ensure(are_children, "an entry has the wrong level")?;
     Ok(entries)
 }

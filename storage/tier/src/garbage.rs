@@ -6,7 +6,7 @@ use millrace_model::LogId;
 
 use crate::lookup::load_intact_page;
 use crate::planted::{Planted, is_planted};
-use crate::{Bucket, Entry, Head, Listed, ObjectId, Priority, TierError, Trash, keys, load_page};
+use crate::{Bucket, Entry, Head, Listing, ObjectId, Priority, TierError, Trash, keys, load_page};
 
 /// The largest number of keys that S3 deletes in one request.
 const KEYS_PER_DELETE: usize = 1_000;
@@ -59,7 +59,7 @@ pub(crate) async fn delete_trash(
 }
 
 /// The data objects and pages in a listing. Objects with other names are never deleted.
-pub(crate) fn stored_objects(listed: &Listed) -> Vec<ObjectId> {
+pub(crate) fn stored_objects(listed: &Listing) -> Vec<ObjectId> {
     listed
         .objects
         .iter()

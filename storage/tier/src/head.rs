@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 use millrace_model::{EpochStart, LeaderEpoch, LeaderEpochs, LogId, Offset, Timestamp};
 
-use crate::codec::{Fields, ensure, put_list, seal};
+use crate::codec::{FieldReader, ensure, put_list, seal};
 use crate::{Entry, FormatError, ObjectId};
 
 const MAGIC: [u8; 4] = *b"MRH1";
@@ -73,7 +73,7 @@ impl Head {
     /// # Errors
     /// [`FormatError`] if the bytes are not a valid head of this log.
     pub fn decode(bytes: &[u8], log: LogId) -> Result<Self, FormatError> {
-        let mut fields = Fields::open(bytes, MAGIC, log)?;
+        let mut fields = FieldReader::open(bytes, MAGIC, log)?;
         let head = Self {
             log,
             owner: Owner {
@@ -186,8 +186,8 @@ impl Head {
             .starts()
             .iter()
             .rfind(|epoch| epoch.start < self.tiered_end);
-        let both = local.zip(self.last_epoch());
-        log_end >= self.tiered_end && both.is_none_or(|(local, last)| local.epoch == last)
+        let epoch_pair = local.zip(self.last_epoch());
+        log_end >= self.tiered_end && epoch_pair.is_none_or(|(local, last)| local.epoch == last)
     }
 
     /// Whether a leader has claimed the head after a deletion that covered the epochs up to `epoch`.
@@ -240,7 +240,7 @@ impl Trash {
     }
 }
 
-fn read_epochs(fields: &mut Fields<'_>) -> Result<LeaderEpochs, FormatError> {
+fn read_epochs(fields: &mut FieldReader<'_>) -> Result<LeaderEpochs, FormatError> {
     let starts = fields.list(|fields| {
         Ok(EpochStart {
             epoch: LeaderEpoch(fields.u32()?),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 use millrace_model::{Frame, LogId, Offset, ProducerId, Timestamp};
 
-use crate::codec::{ENVELOPE_LEN, Fields, ensure, put_list, seal};
+use crate::codec::{ENVELOPE_LEN, FieldReader, ensure, put_list, seal};
 use crate::{Entry, FormatError, ObjectId, Seek};
 
 const MAGIC: [u8; 4] = *b"MRD1";
@@ -88,7 +88,7 @@ impl ObjectIndex {
     }
 
     fn parse(bytes: &[u8], log: LogId) -> Result<Self, FormatError> {
-        let mut fields = Fields::open(bytes, MAGIC, log)?;
+        let mut fields = FieldReader::open(bytes, MAGIC, log)?;
         let index = Self {
             end: fields.offset()?,
             bytes: fields.u64()?,
@@ -115,11 +115,11 @@ impl ObjectIndex {
         let matches = self.boundary(0) == (entry.base(), entry.index_len.into())
             && (self.end, self.bytes) == (entry.end, entry.bytes);
         ensure(matches, "it is not the object that the head lists")?;
-        let rises = self.blocks.iter().enumerate().all(|(at, block)| {
+        let is_ascending = self.blocks.iter().enumerate().all(|(at, block)| {
             let (end, position) = self.boundary(at + 1);
             block.base < end && block.position < position
         });
-        ensure(rises, "its index is out of order")
+        ensure(is_ascending, "its index is out of order")
     }
 
     /// Returns the matching block, extended by the following blocks that fit in `max_bytes`.
@@ -128,8 +128,8 @@ impl ObjectIndex {
         let (at, first) = self.blocks.iter().enumerate().find(|(at, block)| {
             self.boundary(at + 1).0 > seek.start() && seek.accepts(block.base, block.max_timestamp)
         })?;
-        let further = (at + 2..=self.blocks.len()).map(|at| self.boundary(at));
-        let fitting = further.take_while(|(_, position)| position - first.position <= max_bytes);
+        let boundaries = (at + 2..=self.blocks.len()).map(|at| self.boundary(at));
+        let fitting = boundaries.take_while(|(_, position)| position - first.position <= max_bytes);
         let (end, position) = fitting.last().unwrap_or(self.boundary(at + 1));
         Some(Span {
             bytes: first.position..position,

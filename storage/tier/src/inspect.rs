@@ -93,7 +93,9 @@ pub(crate) async fn describe(
     for len in INDEX_BYTES {
         if matches!(parsed, Err(FormatError::Short)) {
             let decode = |bytes: &[u8]| ObjectIndex::decode_unlisted(bytes, log, id);
-            parsed = load_repeatedly(bucket, &key, Some(0..len), decode).await?.0;
+            parsed = load_with_retries(bucket, &key, Some(0..len), decode)
+                .await?
+                .0;
         }
     }
     let (index, mut entry) = parsed.map_err(|reason| TierError::Damaged { key, reason })?;
@@ -132,7 +134,7 @@ async fn frame_headers(
     let span = span.expect("a valid index finds each of its blocks");
     let check = |bytes: &[u8]| span.check(bytes, log);
     let (_, object) =
-        load_repeatedly(bucket, &id.key(log), Some(span.bytes.clone()), check).await?;
+        load_with_retries(bucket, &id.key(log), Some(span.bytes.clone()), check).await?;
     let (mut headers, mut frames) = (Vec::new(), &object.bytes[..]);
     while let Ok(header) = FrameHeader::parse(frames, log.checksum_seed()) {
         frames = frames.get(header.len()..).unwrap_or_default();
@@ -142,7 +144,7 @@ async fn frame_headers(
 }
 
 /// Reads until the bytes are valid or the same twice, which excludes damage in transit.
-pub(crate) async fn load_repeatedly<T>(
+pub(crate) async fn load_with_retries<T>(
     bucket: &dyn Bucket,
     key: &str,
     range: Option<Range<u64>>,

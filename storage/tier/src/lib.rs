@@ -28,7 +28,7 @@ mod status;
 mod swap;
 mod writer;
 
-pub use bucket::{Bucket, BucketError, Condition, Listed, Object, Pending, Priority, Version};
+pub use bucket::{Bucket, BucketError, Condition, Listing, Object, Pending, Priority, Version};
 pub use builder::{DataObject, ObjectBuilder};
 pub use entry::{Entry, ObjectId, Seek, decode_page};
 pub use error::{FormatError, TierError};

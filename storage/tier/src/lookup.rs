@@ -109,11 +109,11 @@ pub fn decode_object(
 ) -> Result<(ObjectIndex, Bytes), FormatError> {
     let index = ObjectIndex::decode(bytes, log, entry)?;
     let frames = bytes.slice(bytes.len().min(entry.index_len as usize)..);
-    let whole = Span {
+    let full_span = Span {
         bytes: entry.index_len.into()..entry.bytes,
         offsets: entry.base()..entry.end,
     };
-    whole.check(&frames, log)?;
+    full_span.check(&frames, log)?;
     Ok((index, frames))
 }
 
@@ -127,16 +127,16 @@ pub async fn find(
     mut seek: Seek,
     priority: Priority,
 ) -> Result<Option<Entry>, TierError> {
-    let mut found = seek.among(&head.entries).copied();
+    let mut found = seek.find_in(&head.entries).copied();
     while let Some(page) = found.filter(Entry::is_page) {
         let children = load_page(bucket, head.log, page.id, priority).await?;
-        found = seek.among(&children).copied();
+        found = seek.find_in(&children).copied();
         if let (None, Seek::Time { time, .. }) = (found, seek) {
             seek = Seek::Time {
                 time,
                 from: page.end,
             };
-            found = seek.among(&head.entries).copied();
+            found = seek.find_in(&head.entries).copied();
         }
     }
     Ok(found)

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use millrace_model::LogId;
 
-use crate::{Bucket, Condition, Head, Listed, Object, Pending, Priority, Version, keys};
+use crate::{Bucket, Condition, Head, Listing, Object, Pending, Priority, Version, keys};
 
 /// A bucket that repeats a partition's intact head and its listing until the next change.
 ///
@@ -17,7 +17,7 @@ use crate::{Bucket, Condition, Head, Listed, Object, Pending, Priority, Version,
 pub struct ReadCache<'a> {
     bucket: &'a dyn Bucket,
     log: LogId,
-    cached: Rc<RefCell<(Option<Object>, Option<Listed>)>>,
+    cached: Rc<RefCell<(Option<Object>, Option<Listing>)>>,
 }
 
 impl<'a> ReadCache<'a> {
@@ -57,7 +57,7 @@ impl Bucket for ReadCache<'_> {
         })
     }
 
-    fn list(&self, directory: &str) -> Pending<Listed> {
+    fn list(&self, directory: &str) -> Pending<Listing> {
         if directory != keys::partition_directory(self.log) {
             return self.bucket.list(directory);
         }

@@ -11,7 +11,7 @@ use std::ops::Range;
 use millrace_model::{LeaderEpoch, LeaderEpochs, LogId, Offset, TierState, Timestamp};
 
 use crate::garbage::{stored_objects, with_descendants};
-use crate::inspect::{describe, load_repeatedly};
+use crate::inspect::{describe, load_with_retries};
 use crate::lookup::load_intact_page;
 use crate::swap::swap;
 use crate::{Bucket, ChangeAuthor, Entry, Head, ObjectId, TierError, Version, keys};
@@ -93,7 +93,7 @@ async fn load_stored(
     log: LogId,
 ) -> Result<(Option<Head>, Option<Version>), TierError> {
     let key = keys::head(log);
-    match load_repeatedly(bucket, &key, None, |bytes| Head::decode(bytes, log)).await {
+    match load_with_retries(bucket, &key, None, |bytes| Head::decode(bytes, log)).await {
         Ok((Ok(head), object)) => Ok((Some(head), Some(object.version))),
         Ok((Err(reason), object)) => match *object.bytes {
             [b'M', b'R', b'H', b'2'..=b'9', ..] => Err(TierError::Damaged { key, reason }),
@@ -121,7 +121,7 @@ async fn derive(
         return Ok(None);
     }
     let present = BTreeSet::from_iter(stored_objects(&listing));
-    let survey = Survey::of(bucket, &old, &present, now).await?;
+    let survey = Inventory::load(bucket, &old, &present, now).await?;
     let last_term = present.iter().map(|id| id.term).fold(old.term, u32::max);
     let is_outdated = is_lost || old.serial < known.tier.serial || last_term > old.term;
     let start = match &known.evicted {
@@ -137,13 +137,13 @@ async fn derive(
         // Concurrent uploads leave a gap when they are interrupted, and none was committed.
         let mut end = old.tiered_end;
         chain.retain(|it| {
-            let continues = it.base() <= end;
-            end = if continues { end.max(it.end) } else { end };
-            continues
+            let is_contiguous = it.base() <= end;
+            end = if is_contiguous { end.max(it.end) } else { end };
+            is_contiguous
         });
     }
     let listed = survey.listed.iter().filter(|it| it.end > start);
-    if !is_outdated && !survey.lacks_page && chain.iter().eq(listed) {
+    if !is_outdated && !survey.has_missing_page && chain.iter().eq(listed) {
         return Ok(None);
     }
 
@@ -204,19 +204,19 @@ type Rank = (u64, bool, Reverse<(u32, u32)>);
 
 /// The data objects that a new head could list.
 #[derive(Default)]
-struct Survey {
+struct Inventory {
     /// The data objects of the old head and its readable pages, in offset order.
     listed: Vec<Entry>,
     /// Those of them that do not exist.
     missing: BTreeSet<ObjectId>,
-    lacks_page: bool,
+    has_missing_page: bool,
     unlisted: BTreeMap<ObjectId, (Entry, LeaderEpochs)>,
     /// The unlisted objects whose indexes are unreadable.
     damaged: Vec<(ObjectId, TierError)>,
 }
 
-impl Survey {
-    async fn of(
+impl Inventory {
+    async fn load(
         bucket: &dyn Bucket,
         old: &Head,
         present: &BTreeSet<ObjectId>,
@@ -236,7 +236,7 @@ impl Survey {
             } else if let Some(children) = load_intact_page(bucket, old.log, entry.id).await? {
                 unvisited.extend(children.iter().rev());
             } else {
-                survey.lacks_page = true;
+                survey.has_missing_page = true;
                 gaps.push(entry.base()..entry.end);
             }
         }
@@ -258,16 +258,16 @@ impl Survey {
 
     /// Forgets the objects of deposed leaders that end after a later leader has begun.
     fn drop_diverged(&mut self, listed: &LeaderEpochs) {
-        let all = self.unlisted.values().map(|(_, it)| it).chain([listed]);
+        let all_epochs = self.unlisted.values().map(|(_, it)| it).chain([listed]);
         let mut starts = BTreeMap::<LeaderEpoch, Offset>::new();
-        for it in all.flat_map(LeaderEpochs::starts) {
+        for it in all_epochs.flat_map(LeaderEpochs::starts) {
             let start = starts.entry(it.epoch).or_insert(it.start);
             *start = it.start.min(*start);
         }
         self.unlisted.retain(|_, (entry, epochs)| {
             epochs.latest().is_none_or(|last| {
-                let mut later = starts.range((Excluded(last), Unbounded));
-                later.all(|(_, start)| entry.end <= *start)
+                let mut later_epochs = starts.range((Excluded(last), Unbounded));
+                later_epochs.all(|(_, start)| entry.end <= *start)
             })
         });
     }
@@ -277,13 +277,13 @@ impl Survey {
     /// values whose tombstones compaction has since removed, so its objects get no preference.
     fn best_chain(&self, start: Offset, is_outdated: bool) -> Vec<Entry> {
         let unlisted = self.unlisted.values().map(|(entry, _)| entry);
-        let all = self.listed.iter().chain(unlisted);
-        let mut all = Vec::from_iter(all.filter(|it| it.end > start));
-        all.sort_by_key(|it| Reverse(it.base()));
-        let end = all.iter().map(|it| it.end).fold(start, Offset::max);
+        let candidates = self.listed.iter().chain(unlisted);
+        let mut candidates = Vec::from_iter(candidates.filter(|it| it.end > start));
+        candidates.sort_by_key(|it| Reverse(it.base()));
+        let end = candidates.iter().map(|it| it.end).fold(start, Offset::max);
         // The object with the lowest rank at each offset.
         let mut best = BTreeMap::<Offset, (Rank, Entry)>::new();
-        for entry in all {
+        for entry in candidates {
             let (id, base) = (entry.id, entry.base().max(start));
             let mut uncovered = match best.range(entry.end..).next() {
                 Some((next, ((uncovered, ..), _))) => next.0 - entry.end.0 + uncovered,
@@ -311,8 +311,8 @@ impl Survey {
             return LeaderEpochs::default();
         }
         let mut epochs = old.clone();
-        for (_, own) in chain.iter().filter_map(|it| self.unlisted.get(&it.id)) {
-            for it in own.starts() {
+        for (_, object_epochs) in chain.iter().filter_map(|it| self.unlisted.get(&it.id)) {
+            for it in object_epochs.starts() {
                 epochs.assign(it.epoch, it.start);
             }
         }

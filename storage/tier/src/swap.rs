@@ -30,7 +30,7 @@ pub(crate) async fn swap(
         Err(error) => error,
     };
     match load_versioned(bucket, head.log, Priority::Upload).await? {
-        Some((found, version)) if found == *head => Ok(version),
+        Some((stored, version)) if stored == *head => Ok(version),
         Some((_, version)) if Some(&version) != previous => Err(TierError::Superseded),
         None if previous.is_some() => Err(TierError::Missing { key }),
         _ if is_planted(Planted::UnchangedIsFailure) => Err(TierError::Deleted),

@@ -116,9 +116,9 @@ impl BrokerProcess {
             .ok_or_else(|| io::Error::other("`ready` was called twice"))?;
         match tokio::time::timeout(READY_TIMEOUT, ready).await {
             Ok(Ok(Ok(ready))) => Ok(ready.quic),
-            Ok(Ok(Err(error))) => Err(self.explained(&error.to_string())),
-            Ok(Err(_)) => Err(self.explained("its output was closed")),
-            Err(_) => Err(self.explained("it was not ready in time")),
+            Ok(Ok(Err(error))) => Err(self.error_with_log(&error.to_string())),
+            Ok(Err(_)) => Err(self.error_with_log("its output was closed")),
+            Err(_) => Err(self.error_with_log("it was not ready in time")),
         }
     }
 
@@ -134,13 +134,13 @@ impl BrokerProcess {
     /// The process had already exited.
     pub fn kill(mut self) -> io::Result<()> {
         if let Some(status) = self.child.try_wait()? {
-            return Err(self.explained(&format!("it exited unexpectedly with {status}")));
+            return Err(self.error_with_log(&format!("it exited unexpectedly with {status}")));
         }
         self.child.kill()?;
         let status = self.child.wait()?;
         match status.signal() {
             Some(9) => Ok(()),
-            _ => Err(self.explained(&format!("it exited unexpectedly with {status}"))),
+            _ => Err(self.error_with_log(&format!("it exited unexpectedly with {status}"))),
         }
     }
 
@@ -154,14 +154,14 @@ impl BrokerProcess {
             .arg(self.child.id().to_string())
             .status()?;
         if !kill_status.success() {
-            return Err(self.explained("it could not be signalled"));
+            return Err(self.error_with_log("it could not be signalled"));
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
         let status = loop {
             match self.child.try_wait()? {
                 Some(status) => break status,
                 None if Instant::now() < deadline => std::thread::sleep(STOP_POLL),
-                None => return Err(self.explained("it did not shut down in time")),
+                None => return Err(self.error_with_log("it did not shut down in time")),
             }
         };
         self.succeeded(status)
@@ -171,13 +171,13 @@ impl BrokerProcess {
         if status.success() {
             return Ok(());
         }
-        Err(self.explained(&format!("it exited with {status}")))
+        Err(self.error_with_log(&format!("it exited with {status}")))
     }
 
-    fn explained(&self, what: &str) -> io::Error {
+    fn error_with_log(&self, message: &str) -> io::Error {
         let tail = log_tail(&self.log_file);
         io::Error::other(format!(
-            "the broker failed: {what}; the end of its log:\n{tail}"
+            "the broker failed: {message}; the end of its log:\n{tail}"
         ))
     }
 }
@@ -192,10 +192,10 @@ impl Drop for BrokerProcess {
 
 /// Returns the last lines of a broker's log.
 pub(crate) fn log_tail(path: &Path) -> String {
-    const SHOWN_LINES: usize = 15;
+    const TAIL_LINES: usize = 15;
     let log = std::fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
-    lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
+    lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
 }
 
 /// Starts a thread that reads the broker's `ready` line.
@@ -252,12 +252,12 @@ fn parse_ready(line: &str) -> io::Result<Ready> {
 /// # Errors
 /// No binary exists and the build fails.
 pub fn find_binary() -> io::Result<PathBuf> {
-    if let Some(named) = std::env::var_os(BIN_VARIABLE) {
-        return Ok(named.into());
+    if let Some(path) = std::env::var_os(BIN_VARIABLE) {
+        return Ok(path.into());
     }
-    let beside = std::env::current_exe()?.with_file_name("millrace");
-    if beside.is_file() {
-        Ok(beside)
+    let sibling = std::env::current_exe()?.with_file_name("millrace");
+    if sibling.is_file() {
+        Ok(sibling)
     } else {
         build_binary()
     }
@@ -269,8 +269,8 @@ pub fn find_binary() -> io::Result<PathBuf> {
 /// # Errors
 /// The build fails.
 pub fn build_binary() -> io::Result<PathBuf> {
-    if let Some(named) = std::env::var_os(BIN_VARIABLE) {
-        return Ok(named.into());
+    if let Some(path) = std::env::var_os(BIN_VARIABLE) {
+        return Ok(path.into());
     }
     let program = std::env::current_exe()?;
     let mut folder = program.parent().unwrap_or(Path::new("."));

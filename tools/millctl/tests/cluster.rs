@@ -28,4 +28,4 @@ use std::sync::Mutex;
 
 /// Held while a cluster runs. Two clusters could choose the same ports, and brokers that compete
 /// for processor time lose their sessions.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+static CLUSTER_LOCK: Mutex<()> = Mutex::new(());

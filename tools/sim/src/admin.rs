@@ -7,14 +7,14 @@ use millrace_model::{LeaderEpoch, Offset};
 use millrace_storage::{ChangeError, Latch};
 
 use super::trace::{Violation, ensure};
-use super::world::{Subject, trace};
+use super::world::{LogUnderTest, trace};
 
 /// Makes `times` random changes.
-pub(super) async fn run(subject: &Subject, times: u64) -> Result<(), Violation> {
+pub(super) async fn run(subject: &LogUnderTest, times: u64) -> Result<(), Violation> {
     for _ in 0..times {
         subject.world.pause().await;
         subject.observe()?;
-        match subject.world.below(10) {
+        match subject.world.random_below(10) {
             0 => delete_records(subject).await?,
             1 => truncate(subject).await?,
             2..=4 => maintain(subject).await?,
@@ -22,15 +22,19 @@ pub(super) async fn run(subject: &Subject, times: u64) -> Result<(), Violation> 
             7 => epochs(subject)?,
             _ => change_settings(subject),
         }
-        subject.kick();
+        subject.start_writer();
         subject.observe()?;
     }
     Ok(())
 }
 
-pub(super) async fn delete_records(subject: &Subject) -> Result<(), Violation> {
+pub(super) async fn delete_records(subject: &LogUnderTest) -> Result<(), Violation> {
     let (start, end) = (subject.log.log_start(), subject.log.durable_end());
-    let to = start.plus(subject.world.below(end.0.saturating_sub(start.0) + 1));
+    let to = start.plus(
+        subject
+            .world
+            .random_below(end.0.saturating_sub(start.0) + 1),
+    );
     trace!(subject.world, "{} deletes records below {to}", subject.name);
     subject.ledger.borrow_mut().may_start_at(to.0);
     match subject.log.set_log_start(to).await {
@@ -43,18 +47,18 @@ pub(super) async fn delete_records(subject: &Subject) -> Result<(), Violation> {
     Ok(())
 }
 
-async fn truncate(subject: &Subject) -> Result<(), Violation> {
+async fn truncate(subject: &LogUnderTest) -> Result<(), Violation> {
     subject.close().await;
-    let truncated = truncate_alone(subject).await;
+    let truncated = truncate_exclusively(subject).await;
     subject.closed.set(false);
     truncated
 }
 
-async fn truncate_alone(subject: &Subject) -> Result<(), Violation> {
+async fn truncate_exclusively(subject: &LogUnderTest) -> Result<(), Violation> {
     subject.observe()?;
     let offsets = subject.ledger.borrow().boundaries();
-    let keep = offsets.len() - (subject.world.below(4) as usize).min(offsets.len() - 1);
-    let to = offsets[subject.world.below(keep as u64) as usize..][..1][0];
+    let keep = offsets.len() - (subject.world.random_below(4) as usize).min(offsets.len() - 1);
+    let to = offsets[subject.world.random_below(keep as u64) as usize..][..1][0];
     if to < subject.log.log_start().0 || subject.is_damaged() {
         return Ok(());
     }
@@ -71,7 +75,7 @@ async fn truncate_alone(subject: &Subject) -> Result<(), Violation> {
             check_expected(subject, &error)?;
             // If the log still accepts appends, or will once there is space, the truncation had no
             // effect.
-            if matches!(subject.log.latched(), None | Some(Latch::Full)) {
+            if matches!(subject.log.latch_reason(), None | Some(Latch::Full)) {
                 subject.ledger.borrow_mut().not_truncated(before);
             }
         }
@@ -79,9 +83,11 @@ async fn truncate_alone(subject: &Subject) -> Result<(), Violation> {
     Ok(())
 }
 
-async fn maintain(subject: &Subject) -> Result<(), Violation> {
+async fn maintain(subject: &LogUnderTest) -> Result<(), Violation> {
     let world = &subject.world;
-    world.clock.set(world.clock.get() + world.below(200) as i64);
+    world
+        .clock
+        .set(world.clock.get() + world.random_below(200) as i64);
     let (now, start) = (world.now(), subject.log.log_start().0);
     let settings = subject.settings.borrow().clone();
     let done = subject.log.maintain(now).await;
@@ -90,25 +96,25 @@ async fn maintain(subject: &Subject) -> Result<(), Violation> {
     if let (Some(ms), None) = (settings.retention_ms, settings.retention_bytes) {
         let deleted = ledger.newest_deleted(start, subject.log.log_start().0);
         let limit = world.clock.get() - i64::try_from(ms).expect("a few milliseconds");
-        let young = deleted.filter(|newest| *newest > limit);
+        let unexpired = deleted.filter(|newest| *newest > limit);
         // Delete-records may have moved the start in the meantime, in which case age is irrelevant.
         let has_clock_moved = subject.world.now() != now;
         ensure!(
-            young.is_none() || has_clock_moved,
-            "deleted {young:?}, younger than {limit}"
+            unexpired.is_none() || has_clock_moved,
+            "deleted {unexpired:?}, younger than {limit}"
         );
     }
     Ok(())
 }
 
-async fn flush(subject: &Subject) -> Result<(), Violation> {
+async fn flush(subject: &LogUnderTest) -> Result<(), Violation> {
     let accepted = subject.log.accepted_end();
-    let cuts = subject.ledger.borrow().cuts();
+    let cuts = subject.ledger.borrow().truncations();
     match subject.log.flush().await {
         Ok(()) => {
             subject.observe()?;
             let durable = subject.log.durable_end();
-            let cut = subject.ledger.borrow().cuts() != cuts;
+            let cut = subject.ledger.borrow().truncations() != cuts;
             ensure!(
                 durable >= accepted || cut,
                 "flushed {accepted}, durable is {durable}"
@@ -120,7 +126,7 @@ async fn flush(subject: &Subject) -> Result<(), Violation> {
     Ok(())
 }
 
-fn epochs(subject: &Subject) -> Result<(), Violation> {
+fn epochs(subject: &LogUnderTest) -> Result<(), Violation> {
     let end = subject.log.accepted_end();
     let (epoch, at) = subject.log.end_offset_for_epoch(subject.epoch);
     ensure!(
@@ -138,20 +144,20 @@ fn epochs(subject: &Subject) -> Result<(), Violation> {
     Ok(())
 }
 
-fn change_settings(subject: &Subject) {
+fn change_settings(subject: &LogUnderTest) {
     let mut settings = subject.settings.borrow().clone();
     let world = &subject.world;
     // With a journal, toggle `write.caching` more often, because it determines whether the log uses
     // the journal.
     let change = match subject.journal.is_some() && world.one_in(2) {
         true => 0,
-        false => world.below(4),
+        false => world.random_below(4),
     };
     match change {
         0 => settings.write_caching = !settings.write_caching,
         1 => settings.segment_bytes = super::history::segment_bytes(world),
-        2 => settings.retention_ms = world.one_in(2).then(|| 50 + world.below(500)),
-        _ => settings.retention_bytes = world.one_in(2).then(|| world.below(100_000)),
+        2 => settings.retention_ms = world.one_in(2).then(|| 50 + world.random_below(500)),
+        _ => settings.retention_bytes = world.one_in(2).then(|| world.random_below(100_000)),
     }
     let caching = settings.write_caching;
     trace!(
@@ -169,21 +175,21 @@ fn change_settings(subject: &Subject) {
 }
 
 /// Enables the journal for the log's small batches.
-pub(super) async fn use_journal(subject: &Subject) -> Result<(), Violation> {
+pub(super) async fn use_journal(subject: &LogUnderTest) -> Result<(), Violation> {
     match subject.log.use_journal().await {
         Ok(()) => Ok(()),
         Err(error) => check_expected(subject, &error),
     }
 }
 
-fn check_expected(subject: &Subject, error: &ChangeError) -> Result<(), Violation> {
+fn check_expected(subject: &LogUnderTest, error: &ChangeError) -> Result<(), Violation> {
     trace!(subject.world, "{} change fails: {error}", subject.name);
-    let fine = match error {
+    let is_expected = match error {
         ChangeError::OutOfRange { .. } | ChangeError::Epoch { .. } => false,
-        ChangeError::Latched(_) => subject.log.latched().is_some(),
+        ChangeError::Latched(_) => subject.log.latch_reason().is_some(),
         ChangeError::Disk(error) if error.is_full() => subject.allowed.full,
         ChangeError::Disk(_) => subject.allowed.errors,
     };
-    ensure!(fine, "a change fails: {error}");
+    ensure!(is_expected, "a change fails: {error}");
     Ok(())
 }

@@ -67,7 +67,7 @@ impl<'a> RawFrame<'a> {
     }
 
     /// Whether this is the batch that the producer sent.
-    pub(super) fn carries(&self, sent: &[u8]) -> bool {
+    pub(super) fn matches_batch(&self, sent: &[u8]) -> bool {
         self.batch.len() == sent.len() && self.batch[FIXED_FROM..] == sent[FIXED_FROM..]
     }
 

@@ -20,7 +20,7 @@ use super::world::{AllowedFaults, World, trace};
 pub(super) const ROOT: &str = "/data";
 
 /// The clock when a history begins.
-const FIRST_MS: i64 = 1_700_000_000_000;
+const START_MS: i64 = 1_700_000_000_000;
 
 /// Runs the history for `seed`.
 ///
@@ -42,11 +42,11 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<(), Violatio
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut disk = MemoryDisk::new(rng.u64(..));
     let world = world(trace, rng.fork());
-    let logs: Vec<_> = (0..=world.below(3))
+    let logs: Vec<_> = (0..=world.random_below(3))
         .map(|name| LogFixture::new(name as usize, &world))
         .collect();
     let journals = journaled.then(|| Rc::new(Journals::new(&world)));
-    let incarnations = 2 + world.below(4);
+    let incarnations = 2 + world.random_below(4);
     for incarnation in 0..incarnations {
         let incarnation = Incarnation {
             world: world.clone(),
@@ -63,7 +63,7 @@ fn run_with(seed: u64, trace: Rc<Trace>, journaled: bool) -> Result<(), Violatio
         incarnation.run(&logs)?;
         disk = incarnation.end(&mut rng);
         match &journals {
-            Some(journals) => journals.turn_bit(&world, &disk, &logs),
+            Some(journals) => journals.flip_bit(&world, &disk, &logs),
             None => logs.iter().for_each(|log| log.flip_bits(&world, &disk)),
         }
     }
@@ -74,14 +74,14 @@ pub(super) fn world(trace: Rc<Trace>, rng: fastrand::Rng) -> World {
     World {
         trace,
         rng: Rc::new(RefCell::new(rng)),
-        clock: Rc::new(Cell::new(FIRST_MS)),
+        clock: Rc::new(Cell::new(START_MS)),
         violation: Rc::default(),
     }
 }
 
 /// A segment length that makes segments roll every few batches.
 pub(super) fn segment_bytes(world: &World) -> u64 {
-    8192 + world.below(60_000)
+    8192 + world.random_below(60_000)
 }
 
 /// The state that persists across incarnations: a log's ledger, settings and producers.
@@ -91,7 +91,7 @@ pub(super) struct LogFixture {
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) settings: RefCell<TopicSettings>,
     pub(super) producers: Vec<Rc<Producer>>,
-    pub(super) rot: RefCell<Option<BitFlip>>,
+    pub(super) bit_flip: RefCell<Option<BitFlip>>,
     /// Whether the log reported damage in the previous incarnation.
     pub(super) damaged: Cell<bool>,
 }
@@ -108,7 +108,7 @@ pub(super) struct BitFlip {
 impl LogFixture {
     pub(super) fn new(name: usize, world: &World) -> Self {
         let mut topic = [0; 16];
-        topic.fill_with(|| world.below(256) as u8);
+        topic.fill_with(|| world.random_below(256) as u8);
         let id = LogId {
             topic: TopicId(topic),
             partition: PartitionId(name as u32),
@@ -116,14 +116,14 @@ impl LogFixture {
         let settings = TopicSettings {
             segment_bytes: segment_bytes(world),
             write_caching: world.one_in(4),
-            flush_bytes: 1 + world.below(30_000),
-            flush_ms: 1 + world.below(100),
-            segment_ms: 100 + world.below(2000),
-            retention_ms: world.one_in(6).then(|| 100 + world.below(500)),
-            retention_bytes: world.one_in(6).then(|| world.below(150_000)),
+            flush_bytes: 1 + world.random_below(30_000),
+            flush_ms: 1 + world.random_below(100),
+            segment_ms: 100 + world.random_below(2000),
+            retention_ms: world.one_in(6).then(|| 100 + world.random_below(500)),
+            retention_bytes: world.one_in(6).then(|| world.random_below(150_000)),
             ..TopicSettings::default()
         };
-        let producers = (0..world.below(3)).map(|index| {
+        let producers = (0..world.random_below(3)).map(|index| {
             let id = (name as i64 + 1) * 100 + index as i64;
             Rc::new(Producer::new(id))
         });
@@ -133,7 +133,7 @@ impl LogFixture {
             ledger: Rc::new(RefCell::new(Ledger::new(id))),
             settings: RefCell::new(settings),
             producers: producers.collect(),
-            rot: RefCell::new(None),
+            bit_flip: RefCell::new(None),
             damaged: Cell::new(false),
         }
     }
@@ -141,13 +141,13 @@ impl LogFixture {
     /// Between two incarnations, occasionally flips a bit in the log's files or restores an earlier
     /// flip. After a restore, a log that reported damage must be intact again.
     fn flip_bits(&self, world: &World, disk: &MemoryDisk) {
-        if let Some(rot) = self.rot.take() {
-            let content = disk.content(&rot.path).unwrap_or_default();
-            let untouched = content.get(rot.byte as usize) == Some(&rot.value);
-            if self.damaged.get() && untouched {
-                disk.flip(&rot.path, rot.byte, rot.bit)
+        if let Some(bit_flip) = self.bit_flip.take() {
+            let content = disk.content(&bit_flip.path).unwrap_or_default();
+            let is_unchanged = content.get(bit_flip.byte as usize) == Some(&bit_flip.value);
+            if self.damaged.get() && is_unchanged {
+                disk.flip(&bit_flip.path, bit_flip.byte, bit_flip.bit)
                     .expect("the file was just read");
-                self.ledger.borrow_mut().healed();
+                self.ledger.borrow_mut().mark_restored();
                 trace!(world, "{} the bit is restored", self.name);
             }
             return;
@@ -157,13 +157,13 @@ impl LogFixture {
         }
         let dir = Path::new(ROOT).join("logs").join(self.id.to_string());
         let files = disk.files(&dir);
-        let Some((path, len)) = files.get(world.below(files.len() as u64) as usize) else {
+        let Some((path, len)) = files.get(world.random_below(files.len() as u64) as usize) else {
             return;
         };
         if *len == 0 {
             return;
         }
-        let (byte, bit) = (world.below(*len), world.below(8) as u8);
+        let (byte, bit) = (world.random_below(*len), world.random_below(8) as u8);
         disk.flip(path, byte, bit)
             .expect("the file was just listed");
         let value = disk.content(path).expect("the file was just listed")[byte as usize];
@@ -173,8 +173,8 @@ impl LogFixture {
             self.name,
             path.display()
         );
-        self.ledger.borrow_mut().rot();
-        self.rot.replace(Some(BitFlip {
+        self.ledger.borrow_mut().mark_corrupted();
+        self.bit_flip.replace(Some(BitFlip {
             path: path.clone(),
             byte,
             bit,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use millrace_model::{LeaderEpoch, LogId, Offset, TopicSettings};
 use millrace_storage::disk::DiskError;
-use millrace_storage::disk::memory::executor::{Join, LocalTasks, Stalled};
+use millrace_storage::disk::memory::executor::{JoinHandle, LocalTasks, Stalled};
 use millrace_storage::disk::memory::{MemoryDisk, Operation};
 use millrace_storage::{OpenError, Storage, StorageLimits};
 
@@ -16,14 +16,14 @@ use super::journals::Journals;
 use super::ledger::Ledger;
 use super::producer::Producer;
 use super::trace::{Violation, ensure};
-use super::world::{AllowedFaults, Subject, World, trace};
+use super::world::{AllowedFaults, LogUnderTest, World, trace};
 use super::{admin, producer, reader};
 
 /// The number of appends to attempt before concluding that a fault-free log does not recover.
-const HEALING_ATTEMPTS: u32 = 60;
+const RECOVERY_ATTEMPTS: u32 = 60;
 
 /// The simulated time between two such attempts.
-const HEALING_STEP_MS: i64 = 100;
+const RECOVERY_STEP_MS: i64 = 100;
 
 /// The number of I/O points within which a scheduled crash occurs. An incarnation without a crash
 /// passes about as many.
@@ -62,11 +62,11 @@ impl Incarnation {
             log.damaged.set(false);
         }
         let opened = self.tasks.block_on(self.clone().open_all(plans(logs)));
-        let lived = match opened {
+        let result = match opened {
             Err(stalled) => Err(stalled),
             Ok(subjects) => self.work(&subjects?, logs),
         };
-        self.outcome(lived)
+        self.outcome(result)
     }
 
     /// Returns the first violation. Tasks may stall only because the disk has crashed.
@@ -87,11 +87,11 @@ impl Incarnation {
     /// Runs the actors and saves the state that persists into the next incarnation.
     fn work(
         &self,
-        subjects: &[Subject],
+        subjects: &[LogUnderTest],
         logs: &[LogFixture],
     ) -> Result<Result<(), Violation>, Stalled> {
-        let actors = self.clone().live(subjects.to_vec(), plans(logs));
-        let lived = self.tasks.block_on(actors);
+        let actors = self.clone().run_actors(subjects.to_vec(), plans(logs));
+        let result = self.tasks.block_on(actors);
         for subject in subjects {
             subject.trace_positions();
             let log = logs.iter().find(|log| log.id == subject.id);
@@ -99,7 +99,7 @@ impl Incarnation {
             log.damaged.set(subject.is_damaged());
             log.settings.replace(subject.settings.borrow().clone());
         }
-        lived
+        result
     }
 
     /// Ends the incarnation with a power failure or a kill, and returns the disk as the next
@@ -132,32 +132,33 @@ impl Incarnation {
         let world = &self.world;
         if !world.one_in(4) {
             // Bias the crash toward the opening of the logs and the time soon after.
-            let points = world.below(CRASH_WITHIN) >> (2 * world.below(3));
+            let points = world.random_below(CRASH_WITHIN) >> (2 * world.random_below(3));
             trace!(world, "crash after {points} points");
             self.disk.crash_after(points);
         }
         if self.allowed.errors {
-            let operation = OPERATIONS[world.below(OPERATIONS.len() as u64) as usize];
-            let after = world.below(30);
+            let operation = OPERATIONS[world.random_below(OPERATIONS.len() as u64) as usize];
+            let after = world.random_below(30);
             trace!(world, "{operation:?} fails after {after}");
             self.disk.fail(operation, after);
         }
         if self.allowed.full {
-            let room = world.below(80_000);
-            trace!(world, "room for {room} more bytes");
-            self.disk.set_capacity(Some(self.disk.allocated() + room));
+            let free_space = world.random_below(80_000);
+            trace!(world, "room for {free_space} more bytes");
+            self.disk
+                .set_capacity(Some(self.disk.allocated() + free_space));
         }
     }
 
     /// Creates a storage with random limits on this incarnation's disk.
     pub(super) fn storage(&self) -> Storage<MemoryDisk> {
         let limits = StorageLimits {
-            read_cache_bytes: 1 + self.world.below(100_000) as usize,
-            tail_bytes: 1 + self.world.below(60_000) as usize,
-            open_files: 1 + self.world.below(6) as usize,
-            recycled_bytes: self.world.below(2) * 100_000,
-            append_buffer_bytes: (1 + self.world.below(16) as usize) * 4096,
-            pending_bytes: 40_000 + self.world.below(100_000) as usize,
+            read_cache_bytes: 1 + self.world.random_below(100_000) as usize,
+            tail_bytes: 1 + self.world.random_below(60_000) as usize,
+            open_files: 1 + self.world.random_below(6) as usize,
+            recycled_bytes: self.world.random_below(2) * 100_000,
+            append_buffer_bytes: (1 + self.world.random_below(16) as usize) * 4096,
+            pending_bytes: 40_000 + self.world.random_below(100_000) as usize,
             ..StorageLimits::default()
         };
         let storage = Storage::new(self.disk.clone(), PathBuf::from(ROOT), limits);
@@ -166,7 +167,7 @@ impl Incarnation {
         storage
     }
 
-    pub(super) async fn open_all(self, plans: Vec<Plan>) -> Result<Vec<Subject>, Violation> {
+    pub(super) async fn open_all(self, plans: Vec<Plan>) -> Result<Vec<LogUnderTest>, Violation> {
         let storages = match &self.journals {
             Some(journals) => match journals.open(&self).await? {
                 Some(storages) => storages,
@@ -195,7 +196,7 @@ impl Incarnation {
         &self,
         storage: &Storage<MemoryDisk>,
         plan: Plan,
-    ) -> Result<Option<Subject>, Violation> {
+    ) -> Result<Option<LogUnderTest>, Violation> {
         if self.journals.as_ref().is_some_and(|it| !it.is_steady()) {
             // Leave some logs closed in this incarnation. The journal must continue without them.
             if !self.maybe_remove_log(storage, &plan).await? || self.world.one_in(5) {
@@ -211,12 +212,12 @@ impl Incarnation {
             Err(error) => {
                 trace!(self.world, "cannot open {}: {error}", plan.name);
                 let OpenError::Disk(disk) = &error;
-                let fine = self.is_expected(disk);
-                ensure!(fine, "cannot open {}: {error}", plan.name);
+                let is_expected = self.is_expected(disk);
+                ensure!(is_expected, "cannot open {}: {error}", plan.name);
                 return Ok(None);
             }
         };
-        let subject = Subject {
+        let subject = LogUnderTest {
             world: self.world.clone(),
             name: plan.name,
             id: plan.id,
@@ -275,11 +276,11 @@ impl Incarnation {
     /// Determines which uncertain batches survived, and checks that all guaranteed ones did.
     /// Returns `false` if a disk error prevents reading, in which case the log is not used in this
     /// incarnation.
-    async fn check_reopened(subject: &Subject) -> Result<bool, Violation> {
+    async fn check_reopened(subject: &LogUnderTest) -> Result<bool, Violation> {
         let (start, end) = (subject.log.log_start(), subject.log.accepted_end());
         let open = {
             let mut ledger = subject.ledger.borrow_mut();
-            if subject.retains() {
+            if subject.has_retention() {
                 let limit = ledger.end();
                 ledger.may_start_at(limit);
             }
@@ -297,7 +298,11 @@ impl Incarnation {
         Ok(true)
     }
 
-    async fn live(self, subjects: Vec<Subject>, plans: Vec<Plan>) -> Result<(), Violation> {
+    async fn run_actors(
+        self,
+        subjects: Vec<LogUnderTest>,
+        plans: Vec<Plan>,
+    ) -> Result<(), Violation> {
         let mut actors = Vec::new();
         for subject in &subjects {
             let plan = plans.iter().find(|plan| plan.id == subject.id);
@@ -307,7 +312,7 @@ impl Incarnation {
         if self.allowed.full && !self.last {
             let (world, disk) = (self.world.clone(), self.disk.clone());
             actors.push(self.tasks.spawn(async move {
-                for _ in 0..world.below(40) {
+                for _ in 0..world.random_below(40) {
                     world.pause().await;
                 }
                 trace!(world, "disk space is available again");
@@ -326,38 +331,40 @@ impl Incarnation {
         Ok(())
     }
 
-    fn actors_of(&self, subject: &Subject, producers: &[Rc<Producer>]) -> Vec<Join<()>> {
+    fn actors_of(&self, subject: &LogUnderTest, producers: &[Rc<Producer>]) -> Vec<JoinHandle<()>> {
         let world = &self.world;
         let mut actors = Vec::new();
         for producer in producers {
             let (producer, subject) = (Rc::clone(producer), subject.clone());
-            let batches = world.below(14);
-            actors.push(self.act(async move { producer.run(&subject, batches).await }));
+            let batches = world.random_below(14);
+            actors.push(self.spawn_actor(async move { producer.run(&subject, batches).await }));
         }
-        for _ in 0..world.below(3) {
-            let (subject, batches) = (subject.clone(), world.below(14));
-            actors.push(self.act(async move { producer::run_plain(&subject, batches).await }));
+        for _ in 0..world.random_below(3) {
+            let (subject, batches) = (subject.clone(), world.random_below(14));
+            actors.push(
+                self.spawn_actor(async move { producer::run_plain(&subject, batches).await }),
+            );
         }
-        for _ in 0..world.below(3) {
-            let (subject, times) = (subject.clone(), world.below(10));
-            actors.push(self.act(async move { reader::run(&subject, times).await }));
+        for _ in 0..world.random_below(3) {
+            let (subject, times) = (subject.clone(), world.random_below(10));
+            actors.push(self.spawn_actor(async move { reader::run(&subject, times).await }));
         }
-        let (subject, times) = (subject.clone(), world.below(8));
-        actors.push(self.act(async move { admin::run(&subject, times).await }));
+        let (subject, times) = (subject.clone(), world.random_below(8));
+        actors.push(self.spawn_actor(async move { admin::run(&subject, times).await }));
         actors
     }
 
-    pub(super) fn act(
+    pub(super) fn spawn_actor(
         &self,
         actor: impl Future<Output = Result<(), Violation>> + 'static,
-    ) -> Join<()> {
+    ) -> JoinHandle<()> {
         let world = self.world.clone();
         self.tasks.spawn(async move { world.note(actor.await) })
     }
 
     /// Ends an incarnation without a crash by making all accepted batches durable and reading them.
     /// Unless a fault prevents it, the log must still accept appends.
-    pub(super) async fn settle(&self, subject: &Subject) -> Result<(), Violation> {
+    pub(super) async fn settle(&self, subject: &LogUnderTest) -> Result<(), Violation> {
         self.disk.set_capacity(None);
         if !subject.is_damaged()
             && !subject.ledger.borrow().has_flipped_bits()
@@ -367,7 +374,7 @@ impl Incarnation {
         }
         let flushed = subject.log.confirm_last_write().await;
         subject.observe()?;
-        if flushed.is_ok() && subject.log.latched().is_none() {
+        if flushed.is_ok() && subject.log.latch_reason().is_none() {
             let (readable, end) = (subject.log.readable_end(), subject.log.accepted_end());
             ensure!(
                 readable == end,
@@ -377,21 +384,21 @@ impl Incarnation {
         reader::read_all(subject).await
     }
 
-    async fn must_append(&self, subject: &Subject) -> Result<(), Violation> {
-        for _ in 0..HEALING_ATTEMPTS {
+    async fn must_append(&self, subject: &LogUnderTest) -> Result<(), Violation> {
+        for _ in 0..RECOVERY_ATTEMPTS {
             if producer::append_one(subject).await? {
                 return Ok(());
             }
             self.world.pause().await;
             let clock = &self.world.clock;
-            clock.set(clock.get() + HEALING_STEP_MS);
+            clock.set(clock.get() + RECOVERY_STEP_MS);
             subject.log.maintain(self.world.now()).await;
-            subject.kick();
+            subject.start_writer();
         }
         Err(Violation(format!(
             "{} rejects appends: {:?}",
             subject.name,
-            subject.log.latched()
+            subject.log.latch_reason()
         )))
     }
 }

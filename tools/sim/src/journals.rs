@@ -13,7 +13,7 @@ use super::history::{LogFixture, ROOT};
 use super::incarnation::Incarnation;
 use super::producer;
 use super::trace::{Violation, ensure};
-use super::world::{Subject, World, trace};
+use super::world::{LogUnderTest, World, trace};
 
 /// The size of a journal block in bytes.
 const BLOCK: usize = 4096;
@@ -37,8 +37,8 @@ impl Journals {
         Self {
             cores: Cell::new(1),
             is_steady: false,
-            chunk_blocks: 5 + world.below(8) as u32,
-            chunks: 2 + world.below(3) as u32,
+            chunk_blocks: 5 + world.random_below(8) as u32,
+            chunks: 2 + world.random_below(3) as u32,
             flips_bit: Cell::new(world.one_in(6)),
         }
     }
@@ -69,20 +69,20 @@ impl Journals {
         incarnation: &Incarnation,
     ) -> Result<Option<Vec<MemoryStorage>>, Violation> {
         let cores = match !self.is_steady && incarnation.world.one_in(3) {
-            true => 1 + incarnation.world.below(3) as u32,
+            true => 1 + incarnation.world.random_below(3) as u32,
             false => self.cores.get(),
         };
         if cores != self.cores.get() && !self.change_cores(incarnation, cores).await? {
             return Ok(None);
         }
         let files = self.cores.get();
-        let all = files * (1 + incarnation.world.below(3) as u32);
-        let shared = (0..files).map(|_| SharedJournal::new(all / files));
+        let shard_count = files * (1 + incarnation.world.random_below(3) as u32);
+        let shared = (0..files).map(|_| SharedJournal::new(shard_count / files));
         let shared: Vec<_> = shared.collect();
         let mut storages = Vec::new();
-        for core in 0..all {
+        for core in 0..shard_count {
             let (storage, name) = (incarnation.storage(), core % files);
-            let owns = |log: LogId| log.partition.0 % all == core;
+            let owns = |log: LogId| log.partition.0 % shard_count == core;
             if !self
                 .open_one(incarnation, &storage, name, &shared[name as usize], owns)
                 .await?
@@ -106,7 +106,7 @@ impl Journals {
             chunk_blocks: self.chunk_blocks,
             chunks: self.chunks,
             growth: None,
-            id: incarnation.world.below(u64::MAX),
+            id: incarnation.world.random_below(u64::MAX),
             epoch: incarnation.epoch.0 + 1,
         };
         match storage.share_journal(name, &plan, shared, owns).await {
@@ -152,13 +152,13 @@ impl Journals {
             Err(error) => error,
         };
         trace!(incarnation.world, "cannot drain the journals: {error}");
-        let fine = match &error {
+        let is_expected = match &error {
             ChangeError::Disk(error) => incarnation.is_expected(error),
             ChangeError::Latched(Latch::Full) => incarnation.allowed.full,
             ChangeError::Latched(Latch::Failed(_)) => incarnation.allowed.errors,
             _ => false,
         };
-        ensure!(fine, "cannot drain the journals: {error}");
+        ensure!(is_expected, "cannot drain the journals: {error}");
         Ok(false)
     }
 
@@ -184,12 +184,12 @@ impl Journals {
     }
 
     /// Between two incarnations, flips a bit in a journal, at most once per history.
-    pub(super) fn turn_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
+    pub(super) fn flip_bit(&self, world: &World, disk: &MemoryDisk, logs: &[LogFixture]) {
         let files = disk.files(&Path::new(ROOT).join("journal"));
         let is_rotten = logs
             .iter()
             .any(|log| log.ledger.borrow().has_flipped_bits());
-        let file = files.get(world.below(files.len() as u64) as usize);
+        let file = files.get(world.random_below(files.len() as u64) as usize);
         let Some((path, len)) = file.filter(|_| self.flips_bit.get() && !is_rotten) else {
             return;
         };
@@ -201,11 +201,11 @@ impl Journals {
             .map(|(n, block)| (serial_of(block), n))
             .collect();
         writes.sort_unstable();
-        let byte = match writes.iter().rev().nth(world.below(6) as usize) {
-            Some((_, n)) => n * BLOCK as u64 + world.below(500),
-            None => world.below(*len),
+        let byte = match writes.iter().rev().nth(world.random_below(6) as usize) {
+            Some((_, n)) => n * BLOCK as u64 + world.random_below(500),
+            None => world.random_below(*len),
         };
-        let bit = world.below(8) as u8;
+        let bit = world.random_below(8) as u8;
         disk.flip(path, byte, bit)
             .expect("the file was just listed");
         trace!(
@@ -214,7 +214,7 @@ impl Journals {
             path.display()
         );
         for log in logs {
-            log.ledger.borrow_mut().rot();
+            log.ledger.borrow_mut().mark_corrupted();
         }
     }
 
@@ -223,12 +223,12 @@ impl Journals {
     pub(super) async fn settle(
         &self,
         incarnation: &Incarnation,
-        subjects: &[Subject],
+        subjects: &[LogUnderTest],
     ) -> Result<(), Violation> {
-        let is_sound = |subject: &&Subject| subject.log.latched().is_none();
+        let is_healthy = |subject: &&LogUnderTest| subject.log.latch_reason().is_none();
         let is_fault_free =
             !incarnation.allowed.errors && !incarnation.allowed.full && !self.flips_bit.get();
-        let Some(subject) = subjects.iter().find(is_sound).filter(|_| is_fault_free) else {
+        let Some(subject) = subjects.iter().find(is_healthy).filter(|_| is_fault_free) else {
             return Ok(());
         };
         let storage = subject.journal.as_ref().expect("all logs share journals");
@@ -241,7 +241,7 @@ impl Journals {
 
     async fn wraps_around(
         &self,
-        subject: &Subject,
+        subject: &LogUnderTest,
         storage: &MemoryStorage,
     ) -> Result<(), Violation> {
         let stats = || storage.journal_stats().expect("it was opened");
@@ -256,7 +256,7 @@ impl Journals {
         let mut settings = subject.settings.borrow().clone();
         settings.write_caching = false;
         subject.log.apply_settings(Rc::new(settings));
-        let lap = u64::from(before.blocks) * 4096;
+        let journal_bytes = u64::from(before.blocks) * 4096;
         for _ in 0..8 * before.blocks {
             producer::append_one(subject).await?;
             subject
@@ -264,7 +264,7 @@ impl Journals {
                 .flush()
                 .await
                 .map_err(|error| Violation(format!("not flushed: {error}")))?;
-            if stats().written_bytes - before.written_bytes > lap {
+            if stats().written_bytes - before.written_bytes > journal_bytes {
                 return Ok(());
             }
         }

@@ -13,7 +13,7 @@ use super::frames::RawFrame;
 use super::trace::{Violation, ensure};
 
 /// The number of recent batches for which duplicates are detected.
-const REMEMBERED: usize = 5;
+const DEDUP_WINDOW: usize = 5;
 
 /// An idempotent producer's id, epoch and sequence range for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,13 +67,13 @@ pub(super) struct Ledger {
     start_limit: u64,
     /// Batches that the log rolled back after a failed write. They may have reached the disk
     /// anyway, and may reappear after the next crash.
-    ghosts: Vec<(u64, Entry)>,
+    rolled_back: Vec<(u64, Entry)>,
     /// Everything below must survive any fault.
     kept: u64,
     /// The previous durable end. Above it, bit rot may look like a torn write.
     before_last_write: u64,
     /// All past values of the durable end.
-    steps: BTreeSet<u64>,
+    durable_ends: BTreeSet<u64>,
     /// Everything below was visible to readers in this incarnation.
     shown: u64,
     /// The target of an unconfirmed truncation, which may or may not have happened.
@@ -81,8 +81,8 @@ pub(super) struct Ledger {
     /// Whether bits were flipped in the log's files.
     corrupted: bool,
     /// The number of times that the end offset has decreased.
-    cuts: u64,
-    /// See [`Ledger::forgetful_verdict`].
+    truncations: u64,
+    /// See [`Ledger::verdict_without_deleted`].
     forgetful: bool,
     /// Whether the log's removal has begun. It must be finished before the log is reopened.
     removing: bool,
@@ -93,16 +93,16 @@ impl Ledger {
         Self {
             id,
             entries: BTreeMap::new(),
-            ghosts: Vec::new(),
+            rolled_back: Vec::new(),
             start: 0,
             start_limit: 0,
             kept: 0,
             before_last_write: 0,
-            steps: BTreeSet::new(),
+            durable_ends: BTreeSet::new(),
             shown: 0,
             truncating: None,
             corrupted: false,
-            cuts: 0,
+            truncations: 0,
             forgetful: false,
             removing: false,
         }
@@ -115,15 +115,15 @@ impl Ledger {
             .map_or(0, |(_, entry)| entry.next)
     }
 
-    pub(super) fn cuts(&self) -> u64 {
-        self.cuts
+    pub(super) fn truncations(&self) -> u64 {
+        self.truncations
     }
 
     pub(super) fn has_flipped_bits(&self) -> bool {
         self.corrupted
     }
 
-    pub(super) fn rot(&mut self) {
+    pub(super) fn mark_corrupted(&mut self) {
         self.corrupted = true;
     }
 
@@ -136,7 +136,7 @@ impl Ledger {
     }
 
     /// Records that the flipped bits were restored.
-    pub(super) fn healed(&mut self) {
+    pub(super) fn mark_restored(&mut self) {
         self.corrupted = false;
     }
 
@@ -156,7 +156,7 @@ impl Ledger {
 
     /// Returns an alternative valid outcome. On a full disk, old segments are deleted without a
     /// producer snapshot, so their producers are unknown after a restart.
-    pub(super) fn forgetful_verdict(&self, stamp: Stamp) -> Option<Verdict> {
+    pub(super) fn verdict_without_deleted(&self, stamp: Stamp) -> Option<Verdict> {
         self.forgetful.then(|| self.verdict_from(self.start, stamp))
     }
 
@@ -166,15 +166,15 @@ impl Ledger {
     }
 
     fn verdict_from(&self, start: u64, stamp: Stamp) -> Verdict {
-        let known: Vec<_> = self
+        let recorded: Vec<_> = self
             .entries
             .iter()
             .rev()
             .filter(|(_, entry)| entry.next > start)
             .filter_map(|(base, entry)| Some((*base, entry.next, entry.sent.stamp?)))
-            .filter(|(_, _, known)| known.id == stamp.id)
+            .filter(|(_, _, recorded)| recorded.id == stamp.id)
             .collect();
-        let Some((_, _, last)) = known.first() else {
+        let Some((_, _, last)) = recorded.first() else {
             return Verdict::Append;
         };
         if stamp.epoch != last.epoch {
@@ -184,14 +184,14 @@ impl Ledger {
                 (true, _) => Verdict::OutOfOrder,
             };
         }
-        let of_epoch = known
+        let of_epoch = recorded
             .iter()
-            .take_while(|(_, _, known)| known.epoch == stamp.epoch);
-        let mut same = of_epoch
+            .take_while(|(_, _, recorded)| recorded.epoch == stamp.epoch);
+        let mut matching = of_epoch
             .enumerate()
-            .filter(|(_, (_, _, known))| *known == stamp);
-        match same.next() {
-            Some((age, (base, next, _))) if age < REMEMBERED => Verdict::Duplicate {
+            .filter(|(_, (_, _, recorded))| *recorded == stamp);
+        match matching.next() {
+            Some((age, (base, next, _))) if age < DEDUP_WINDOW => Verdict::Duplicate {
                 base: *base,
                 next: *next,
             },
@@ -234,8 +234,13 @@ impl Ledger {
     }
 
     /// Checks the log's reported positions.
-    pub(super) fn seen(&mut self, start: u64, durable: u64, ack: u64) -> Result<(), Violation> {
-        self.start_seen(start)?;
+    pub(super) fn check_positions(
+        &mut self,
+        start: u64,
+        durable: u64,
+        ack: u64,
+    ) -> Result<(), Violation> {
+        self.observe_start(start)?;
         ensure!(
             durable <= ack,
             "durable end {durable} above the end of what is acknowledged {ack}"
@@ -249,7 +254,7 @@ impl Ledger {
         self.durable(durable)
     }
 
-    fn start_seen(&mut self, start: u64) -> Result<(), Violation> {
+    fn observe_start(&mut self, start: u64) -> Result<(), Violation> {
         ensure!(
             start >= self.start,
             "log start went back from {} to {start}",
@@ -272,17 +277,17 @@ impl Ledger {
         );
         if durable > self.kept {
             self.before_last_write = self.kept;
-            self.steps.insert(self.kept);
+            self.durable_ends.insert(self.kept);
             self.kept = durable;
         }
         Ok(())
     }
 
     /// Records a durable acknowledgement up to `next`.
-    pub(super) fn promised(&mut self, next: u64) {
+    pub(super) fn record_durable_ack(&mut self, next: u64) {
         if next > self.kept {
             self.before_last_write = self.kept;
-            self.steps.insert(self.kept);
+            self.durable_ends.insert(self.kept);
             self.kept = next;
         }
     }
@@ -334,7 +339,12 @@ impl Ledger {
         let Some(to) = self.truncating else {
             return self.before_last_write;
         };
-        let before = self.steps.range(..to).next_back().copied().unwrap_or(0);
+        let before = self
+            .durable_ends
+            .range(..to)
+            .next_back()
+            .copied()
+            .unwrap_or(0);
         self.before_last_write.min(before)
     }
 
@@ -342,13 +352,13 @@ impl Ledger {
     pub(super) fn truncated(&mut self, to: u64) {
         self.truncating = None;
         self.entries.split_off(&to);
-        self.ghosts.clear();
+        self.rolled_back.clear();
         self.kept = self.end();
         // The file now ends with an earlier write, of which only the truncated end is known.
-        self.steps.split_off(&self.kept);
-        self.before_last_write = self.steps.last().copied().unwrap_or(0);
+        self.durable_ends.split_off(&self.kept);
+        self.before_last_write = self.durable_ends.last().copied().unwrap_or(0);
         self.shown = self.shown.min(self.end());
-        self.cuts += 1;
+        self.truncations += 1;
     }
 
     /// Records that the log rolled back the batches from `end` on in this incarnation.
@@ -369,8 +379,8 @@ impl Ledger {
     fn cut(&mut self, end: u64) -> Result<(), Violation> {
         let dropped = self.entries.split_off(&end);
         ensure!(self.end() == end, "the end {end} is inside a batch");
-        self.cuts += u64::from(!dropped.is_empty());
-        self.ghosts.extend(dropped);
+        self.truncations += u64::from(!dropped.is_empty());
+        self.rolled_back.extend(dropped);
         Ok(())
     }
 
@@ -394,7 +404,7 @@ impl Ledger {
             // Where the damage is below the log start, nothing is served at all.
             return Ok(None);
         }
-        self.start_seen(start)?;
+        self.observe_start(start)?;
         self.before_last_write = self.last_write();
         let min = self
             .truncating
@@ -408,12 +418,12 @@ impl Ledger {
             "lost durable data: ends at {end}, must reach {min}"
         );
         let open = self.batch_with(start).unwrap_or(0).max(min).min(self.end());
-        self.ghosts.extend(self.entries.split_off(&open));
+        self.rolled_back.extend(self.entries.split_off(&open));
         self.truncating = None;
         self.kept = end;
         // Different batches may be stored above this offset later, and no write ends inside a
         // batch.
-        self.steps.split_off(&(open + 1));
+        self.durable_ends.split_off(&(open + 1));
         self.before_last_write = self.before_last_write.min(open);
         Ok(Some(open))
     }
@@ -429,10 +439,10 @@ impl Ledger {
                 "offset {} where {at} must follow",
                 frame.base
             );
-            let known = self.ghosts.iter().find(|(base, entry)| {
-                *base == at && entry.epoch == frame.epoch && frame.carries(&entry.sent.batch)
+            let candidate = self.rolled_back.iter().find(|(base, entry)| {
+                *base == at && entry.epoch == frame.epoch && frame.matches_batch(&entry.sent.batch)
             });
-            let Some((base, entry)) = known.cloned() else {
+            let Some((base, entry)) = candidate.cloned() else {
                 return Err(Violation(format!(
                     "the batch at {at} was never accepted there"
                 )));
@@ -451,8 +461,8 @@ impl Ledger {
             self.end(),
             self.kept
         );
-        self.ghosts.clear();
-        self.cuts += 1;
+        self.rolled_back.clear();
+        self.truncations += 1;
         Ok(())
     }
 
@@ -486,7 +496,7 @@ impl Ledger {
                 frame.epoch
             );
             ensure!(
-                frame.carries(&entry.sent.batch),
+                frame.matches_batch(&entry.sent.batch),
                 "wrong bytes at offset {at}"
             );
             at = frame.next;
@@ -559,8 +569,8 @@ mod tests {
                 .accepted(base, base + 2, 1, sent(None), false)
                 .unwrap();
         }
-        ledger.seen(0, 2, 2).unwrap();
-        ledger.seen(0, 4, 4).unwrap();
+        ledger.check_positions(0, 2, 2).unwrap();
+        ledger.check_positions(0, 4, 4).unwrap();
         ledger
     }
 
@@ -581,7 +591,7 @@ mod tests {
     #[test]
     fn bit_rot_may_lose_only_the_last_write() {
         let mut corrupted = ledger();
-        corrupted.rot();
+        corrupted.mark_corrupted();
         assert!(corrupted.clone().reopened(0, 2, false).is_ok());
         assert!(corrupted.clone().reopened(0, 0, false).is_err());
         assert!(corrupted.reopened(0, 0, true).is_ok(), "refused, not lost");
@@ -603,10 +613,10 @@ mod tests {
     #[test]
     fn the_start_advances_no_further_than_requested() {
         let mut ledger = ledger();
-        assert!(ledger.seen(1, 4, 4).is_err());
+        assert!(ledger.check_positions(1, 4, 4).is_err());
         ledger.may_start_at(3);
-        assert!(ledger.seen(3, 4, 4).is_ok());
-        assert!(ledger.seen(2, 4, 4).is_err());
+        assert!(ledger.check_positions(3, 4, 4).is_ok());
+        assert!(ledger.check_positions(2, 4, 4).is_err());
         assert_eq!(ledger.boundaries(), [2, 4, 6]);
     }
 
@@ -615,7 +625,7 @@ mod tests {
         let mut ledger = ledger();
         assert!(ledger.accepted(4, 6, 1, sent(None), false).is_err());
         assert!(ledger.clone().accepted(4, 6, 1, sent(None), true).is_ok());
-        ledger.seen(0, 4, 6).unwrap();
+        ledger.check_positions(0, 4, 6).unwrap();
         assert!(ledger.accepted(4, 6, 1, sent(None), true).is_err());
     }
 
@@ -652,8 +662,8 @@ mod tests {
         assert_eq!(ledger.verdict(stamp(1, 0)), Verdict::Append);
         assert_eq!(ledger.verdict(stamp(1, 3)), Verdict::OutOfOrder);
         assert!(ledger.check_duplicates().is_ok());
-        let again = sent(Some(stamp(0, 0)));
-        ledger.accepted(18, 20, 1, again, false).unwrap();
+        let duplicate = sent(Some(stamp(0, 0)));
+        ledger.accepted(18, 20, 1, duplicate, false).unwrap();
         assert!(ledger.check_duplicates().is_err());
     }
 }

@@ -58,14 +58,14 @@ struct Histories {
     /// Plant a fault by its name in a `planted.rs` file, and run on one thread. Available only in
     /// builds with debug assertions.
     #[cfg(debug_assertions)]
-    #[arg(long, value_parser = millrace_sim::Planted::named)]
+    #[arg(long, value_parser = millrace_sim::Planted::by_name)]
     plant: Option<millrace_sim::Planted>,
 }
 
 impl Histories {
     /// Plants the requested fault, if any, and returns whether the histories must run sequentially
     /// on this thread.
-    fn are_alone(&self) -> bool {
+    fn plant_fault(&self) -> bool {
         #[cfg(debug_assertions)]
         if let Some(planted) = self.plant {
             planted.plant();
@@ -104,7 +104,7 @@ fn main() -> ExitCode {
 }
 
 fn run_log(run: millrace_sim::RunHistory, histories: &Histories) -> Result<(), Box<Failure>> {
-    if histories.are_alone() {
+    if histories.plant_fault() {
         return traced(histories, |seed| run(seed, true));
     }
     with_bar(histories, |jobs, bar| {
@@ -119,7 +119,7 @@ fn run_log(run: millrace_sim::RunHistory, histories: &Histories) -> Result<(), B
 }
 
 fn run_brokers(load: Load, histories: &Histories) -> Result<(), Box<Failure>> {
-    if histories.are_alone() {
+    if histories.plant_fault() {
         // Print the brokers' logs at the level set by `RUST_LOG`.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let log = tracing_subscriber::fmt().with_env_filter(filter);

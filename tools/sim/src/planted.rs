@@ -23,14 +23,14 @@ macro_rules! places {
             ///
             /// # Errors
             /// A message that lists the known faults if the name is unknown.
-            pub fn named(name: &str) -> Result<Self, String> {
+            pub fn by_name(name: &str) -> Result<Self, String> {
                 let mut names = Vec::new();
                 $(for fault in $place::Planted::ALL {
-                    let known = format!("{fault:?}");
-                    if known == name {
+                    let fault_name = format!("{fault:?}");
+                    if fault_name == name {
                         return Ok(Self::$variant(*fault));
                     }
-                    names.push(known);
+                    names.push(fault_name);
                 })+
                 Err(format!("expected one of {}", names.join(", ")))
             }

@@ -12,7 +12,7 @@ use super::history::{LogFixture, world};
 use super::incarnation::{Incarnation, Plan, plans};
 use super::journals::Journals;
 use super::trace::{Trace, Violation};
-use super::world::{AllowedFaults, Subject, trace};
+use super::world::{AllowedFaults, LogUnderTest, trace};
 use super::{producer, reader};
 
 /// Batches that each producer of the workload sends.
@@ -100,7 +100,7 @@ async fn workload(
 }
 
 /// Records the durable end whenever it changes.
-async fn mark(subject: Subject, disk: MemoryDisk, marks: Marks) {
+async fn mark(subject: LogUnderTest, disk: MemoryDisk, marks: Marks) {
     loop {
         let durable = subject.log.durable_end().0;
         marks.borrow_mut().push((disk.recorded(), durable));

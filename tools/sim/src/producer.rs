@@ -14,7 +14,7 @@ use millrace_model::{
 use super::frames::batch_of;
 use super::ledger::{SentBatch, Stamp, Verdict};
 use super::trace::{Violation, ensure};
-use super::world::{AppendFailure, Subject, World, trace};
+use super::world::{AppendFailure, LogUnderTest, World, trace};
 
 /// The maximum number of batches in flight, as allowed by idempotence.
 const MAX_IN_FLIGHT: usize = 5;
@@ -56,14 +56,14 @@ impl Producer {
     }
 
     /// Resends the batches left from an earlier incarnation, then sends `batches` new ones.
-    pub(super) async fn run(&self, subject: &Subject, batches: u64) -> Result<(), Violation> {
+    pub(super) async fn run(&self, subject: &LogUnderTest, batches: u64) -> Result<(), Violation> {
         self.resume(subject).await?;
         for _ in 0..batches {
             subject.world.pause().await;
-            subject.enter().await;
-            let going = self.step(subject);
+            subject.begin_append().await;
+            let should_continue = self.step(subject);
             subject.leave();
-            if !going? {
+            if !should_continue? {
                 return Ok(());
             }
             let in_flight = self.state.borrow().in_flight.len();
@@ -75,11 +75,11 @@ impl Producer {
     }
 
     /// Performs one append: usually a new batch, sometimes a duplicate or a sequence gap.
-    fn step(&self, subject: &Subject) -> Result<bool, Violation> {
+    fn step(&self, subject: &LogUnderTest) -> Result<bool, Violation> {
         let (world, next) = (&subject.world, self.state.borrow().next);
-        match world.below(12) {
+        match world.random_below(12) {
             0 => {
-                if let Some(sending) = self.one_done(world) {
+                if let Some(sending) = self.random_completed_batch(world) {
                     self.send(subject, &sending)?;
                 }
                 Ok(true)
@@ -94,33 +94,33 @@ impl Producer {
             _ => {
                 let mut sending = self.build(world, subject.id, next);
                 sending.next = self.send(subject, &sending)?;
-                let taken = sending.next.is_some();
-                if taken {
+                let is_accepted = sending.next.is_some();
+                if is_accepted {
                     let mut state = self.state.borrow_mut();
                     state.next += sending.sent.records as i32;
                     state.in_flight.push_back(sending);
                 }
-                Ok(taken)
+                Ok(is_accepted)
             }
         }
     }
 
-    fn one_done(&self, world: &World) -> Option<InFlightBatch> {
+    fn random_completed_batch(&self, world: &World) -> Option<InFlightBatch> {
         let state = self.state.borrow();
-        let index = world.below(state.done.len() as u64) as usize;
+        let index = world.random_below(state.done.len() as u64) as usize;
         state.done.get(index).cloned()
     }
 
     /// Appends a batch and checks the result against the ledger's expectation.
     fn send(
         &self,
-        subject: &Subject,
+        subject: &LogUnderTest,
         sending: &InFlightBatch,
     ) -> Result<Option<Offset>, Violation> {
         let stamp = sending.stamp();
         subject.observe()?;
         let verdict = subject.ledger.borrow().verdict(stamp);
-        let other = subject.ledger.borrow().forgetful_verdict(stamp);
+        let other = subject.ledger.borrow().verdict_without_deleted(stamp);
         trace!(subject.world, "{} {stamp:?}: {verdict:?}", subject.name);
         let code = match subject.append(&sending.frame, &sending.sent) {
             Err(AppendFailure::Violation(violation)) => return Err(violation),
@@ -130,18 +130,18 @@ impl Producer {
             }
             Ok(appended) => {
                 let (base, next) = (appended.base_offset.0, appended.next_offset.0);
-                let found = match appended.duplicate {
+                let actual = match appended.duplicate {
                     false => Verdict::Append,
                     true => Verdict::Duplicate { base, next },
                 };
                 ensure!(
-                    found == verdict || Some(found) == other,
-                    "{stamp:?} is {found:?}, must be {verdict:?}"
+                    actual == verdict || Some(actual) == other,
+                    "{stamp:?} is {actual:?}, must be {verdict:?}"
                 );
                 return Ok(Some(appended.next_offset));
             }
         };
-        let fitting = match verdict {
+        let is_expected_code = match verdict {
             Verdict::OutOfOrder => code == ErrorCode::OutOfOrderSequenceNumber,
             Verdict::Stale => {
                 code == ErrorCode::DuplicateSequenceNumber
@@ -151,14 +151,14 @@ impl Producer {
             Verdict::Append | Verdict::Duplicate { .. } => false,
         };
         ensure!(
-            fitting || other.is_some() || subject.explains(code),
+            is_expected_code || other.is_some() || subject.explains(code),
             "{stamp:?} is refused with {code}, must be {verdict:?}"
         );
         Ok(None)
     }
 
     /// Waits for the acknowledgement of everything in flight.
-    async fn collect(&self, subject: &Subject) -> Result<(), Violation> {
+    async fn collect(&self, subject: &LogUnderTest) -> Result<(), Violation> {
         loop {
             let next = self
                 .state
@@ -186,7 +186,7 @@ impl Producer {
 
     /// Resends the unacknowledged batches in order after a crash. If acknowledged batches were
     /// lost, which write caching allows, starts a new epoch instead.
-    async fn resume(&self, subject: &Subject) -> Result<(), Violation> {
+    async fn resume(&self, subject: &LogUnderTest) -> Result<(), Violation> {
         if self.has_lost(subject) {
             trace!(
                 subject.world,
@@ -201,7 +201,7 @@ impl Producer {
         }
         let open = self.state.borrow().in_flight.len();
         for index in 0..open {
-            subject.enter().await;
+            subject.begin_append().await;
             let sending = self.state.borrow().in_flight[index].clone();
             let sent = self.send(subject, &sending);
             subject.leave();
@@ -215,13 +215,13 @@ impl Producer {
         self.collect(subject).await
     }
 
-    fn has_lost(&self, subject: &Subject) -> bool {
+    fn has_lost(&self, subject: &LogUnderTest) -> bool {
         let ledger = subject.ledger.borrow();
-        let kept = |sending: &InFlightBatch| {
+        let is_retained = |sending: &InFlightBatch| {
             let verdict = ledger.verdict(sending.stamp());
             matches!(verdict, Verdict::Duplicate { .. } | Verdict::Stale)
         };
-        !self.state.borrow().done.iter().all(kept)
+        !self.state.borrow().done.iter().all(is_retained)
     }
 
     fn build(&self, world: &World, id: LogId, first: i32) -> InFlightBatch {
@@ -245,10 +245,10 @@ impl InFlightBatch {
 }
 
 /// Runs a non-idempotent producer, which waits for some of its acknowledgements.
-pub(super) async fn run_plain(subject: &Subject, batches: u64) -> Result<(), Violation> {
+pub(super) async fn run_plain(subject: &LogUnderTest, batches: u64) -> Result<(), Violation> {
     for _ in 0..batches {
         subject.world.pause().await;
-        subject.enter().await;
+        subject.begin_append().await;
         let sending = build(&subject.world, subject.id, None);
         let damaged = subject.world.one_in(12);
         let response = match damaged {
@@ -275,7 +275,7 @@ pub(super) async fn run_plain(subject: &Subject, batches: u64) -> Result<(), Vio
 
 /// Appends one plain batch and waits for its acknowledgement. Returns `false` if it is not
 /// accepted.
-pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
+pub(super) async fn append_one(subject: &LogUnderTest) -> Result<bool, Violation> {
     let sending = build(&subject.world, subject.id, None);
     match subject.append(&sending.frame, &sending.sent) {
         Ok(appended) => subject.acknowledged(appended.next_offset).await,
@@ -289,15 +289,15 @@ pub(super) async fn append_one(subject: &Subject) -> Result<bool, Violation> {
 
 /// Appends a frame with a flipped bit, which must be rejected without changing the log.
 fn damaged_append(
-    subject: &Subject,
+    subject: &LogUnderTest,
     sending: &InFlightBatch,
 ) -> Result<Option<Offset>, AppendFailure> {
     let mut frame = sending.frame.to_vec();
-    let at = subject.world.below(frame.len() as u64) as usize;
+    let at = subject.world.random_below(frame.len() as u64) as usize;
     if ASSIGNED.iter().any(|assigned| assigned.contains(&at)) {
         return Ok(None);
     }
-    frame[at] ^= 1 << subject.world.below(8);
+    frame[at] ^= 1 << subject.world.random_below(8);
     let end = subject.log.accepted_end();
     let response = subject.log.append(subject.world.now(), &[frame.into()]);
     let violation = |reason: String| Err(AppendFailure::Violation(Violation(reason)));
@@ -312,9 +312,9 @@ fn damaged_append(
 
 /// Builds a batch of random size, stamped by `stamp`, which is given the number of records.
 fn build(world: &World, id: LogId, stamp: Option<&dyn Fn(i32) -> Stamp>) -> InFlightBatch {
-    let records = 1 + world.below(4);
+    let records = 1 + world.random_below(4);
     let stamp = stamp.map(|stamp| stamp(records as i32));
-    let timestamp = world.clock.get() - world.below(20) as i64;
+    let timestamp = world.clock.get() - world.random_below(20) as i64;
     let mut builder = BatchBuilder::new();
     for _ in 0..records {
         let value = value(world);
@@ -350,11 +350,11 @@ fn build(world: &World, id: LogId, stamp: Option<&dyn Fn(i32) -> Stamp>) -> InFl
 
 /// Returns a unique value: a random number repeated up to a random length.
 fn value(world: &World) -> Vec<u8> {
-    let unique = world.below(u64::MAX).to_le_bytes();
-    let len = match world.below(10) {
-        0 => 4000 + world.below(9000),
-        1..=3 => 200 + world.below(1500),
-        _ => 8 + world.below(100),
+    let unique = world.random_below(u64::MAX).to_le_bytes();
+    let len = match world.random_below(10) {
+        0 => 4000 + world.random_below(9000),
+        1..=3 => 200 + world.random_below(1500),
+        _ => 8 + world.random_below(100),
     };
     unique.into_iter().cycle().take(len as usize).collect()
 }

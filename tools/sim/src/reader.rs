@@ -4,29 +4,29 @@ use millrace_model::{Offset, Timestamp};
 use millrace_storage::{Latch, ReadError};
 
 use super::trace::{Violation, ensure};
-use super::world::{Subject, trace};
+use super::world::{LogUnderTest, trace};
 
 /// Performs `times` random reads.
-pub(super) async fn run(subject: &Subject, times: u64) -> Result<(), Violation> {
+pub(super) async fn run(subject: &LogUnderTest, times: u64) -> Result<(), Violation> {
     for _ in 0..times {
         subject.world.pause().await;
         subject.observe()?;
-        match subject.world.below(8) {
+        match subject.world.random_below(8) {
             0 => out_of_range(subject).await?,
             1 => timestamps(subject).await?,
-            _ => somewhere(subject).await?,
+            _ => read_at_random(subject).await?,
         }
     }
     Ok(())
 }
 
 /// Reads everything from the start to the end, in pieces.
-pub(super) async fn read_all(subject: &Subject) -> Result<(), Violation> {
+pub(super) async fn read_all(subject: &LogUnderTest) -> Result<(), Violation> {
     let end = subject.log.readable_end();
     let mut at = subject.log.log_start();
-    let max_bytes = 1 + subject.world.below(40_000) as usize;
+    let max_bytes = 1 + subject.world.random_below(40_000) as usize;
     while at < end {
-        match piece(subject, at, max_bytes).await? {
+        match read_once(subject, at, max_bytes).await? {
             Some(next) => at = next,
             None => break,
         }
@@ -37,7 +37,7 @@ pub(super) async fn read_all(subject: &Subject) -> Result<(), Violation> {
 
 /// Passes all frames from `from` to the end of a reopened log to the ledger. Returns `false` if a
 /// disk error prevents it.
-pub(super) async fn adopt(subject: &Subject, from: Offset) -> Result<bool, Violation> {
+pub(super) async fn adopt(subject: &LogUnderTest, from: Offset) -> Result<bool, Violation> {
     let (mut at, end) = (from, subject.log.accepted_end());
     while at < end {
         match subject.log.read(at, 30_000, end).await {
@@ -65,15 +65,15 @@ pub(super) async fn adopt(subject: &Subject, from: Offset) -> Result<bool, Viola
     Ok(true)
 }
 
-async fn somewhere(subject: &Subject) -> Result<(), Violation> {
+async fn read_at_random(subject: &LogUnderTest) -> Result<(), Violation> {
     let (start, end) = (subject.log.log_start(), subject.log.readable_end());
     if start >= end {
         return Ok(());
     }
-    let mut at = start.plus(subject.world.below(end.0 - start.0));
-    let max_bytes = subject.world.below(50_000) as usize;
-    for _ in 0..=subject.world.below(3) {
-        match piece(subject, at, max_bytes).await? {
+    let mut at = start.plus(subject.world.random_below(end.0 - start.0));
+    let max_bytes = subject.world.random_below(50_000) as usize;
+    for _ in 0..=subject.world.random_below(3) {
+        match read_once(subject, at, max_bytes).await? {
             Some(next) if next < subject.log.readable_end() => at = next,
             _ => break,
         }
@@ -83,16 +83,16 @@ async fn somewhere(subject: &Subject) -> Result<(), Violation> {
 
 /// Performs and checks one read. Returns the next offset, or `None` if a concurrent change removed
 /// the position or the log is damaged there.
-async fn piece(
-    subject: &Subject,
+async fn read_once(
+    subject: &LogUnderTest,
     from: Offset,
     max_bytes: usize,
 ) -> Result<Option<Offset>, Violation> {
-    let below = subject.log.ack_end();
-    let cuts = subject.ledger.borrow().cuts();
-    let read = subject.log.read(from, max_bytes, below).await;
+    let end_offset = subject.log.ack_end();
+    let cuts = subject.ledger.borrow().truncations();
+    let read = subject.log.read(from, max_bytes, end_offset).await;
     subject.observe()?;
-    let changed = subject.ledger.borrow().cuts() != cuts || subject.is_truncating();
+    let changed = subject.ledger.borrow().truncations() != cuts || subject.is_truncating();
     let runs = match read {
         Ok(runs) => runs,
         Err(error) => {
@@ -121,27 +121,30 @@ async fn piece(
         bytes += run.as_bytes().len();
         at = run.next.0;
     }
-    ensure!(at <= below.0, "read up to {at}, only {below} was allowed");
+    ensure!(
+        at <= end_offset.0,
+        "read up to {at}, only {end_offset} was allowed"
+    );
     ensure!(
         bytes <= max_bytes || frames == 1,
         "{bytes} bytes in {frames} frames exceed {max_bytes}"
     );
     drop(ledger);
     if !subject.cached.get() {
-        subject.ledger.borrow_mut().promised(at);
+        subject.ledger.borrow_mut().record_durable_ack(at);
     }
     trace!(subject.world, "{} read {from} to {at}", subject.name);
     Ok(Some(Offset(at)))
 }
 
 fn check_expected(
-    subject: &Subject,
+    subject: &LogUnderTest,
     error: &ReadError,
     from: Offset,
     changed: bool,
 ) -> Result<(), Violation> {
     trace!(subject.world, "{} read of {from}: {error}", subject.name);
-    let fine = match error {
+    let is_expected = match error {
         ReadError::OutOfRange { .. } => changed || from < subject.log.log_start(),
         ReadError::Damaged { .. } => changed || subject.ledger.borrow().has_flipped_bits(),
         // The disk failed before a segment's removal was durable. The log is latched, and its start
@@ -150,24 +153,24 @@ fn check_expected(
         ReadError::Disk(_) => subject.allowed.errors,
         ReadError::Evicted { .. } | ReadError::Remote(_) => false,
     };
-    ensure!(fine, "a read of {from} fails: {error}");
+    ensure!(is_expected, "a read of {from} fails: {error}");
     Ok(())
 }
 
 /// Whether an allowed disk error has latched the log.
-fn has_failed(subject: &Subject) -> bool {
-    subject.allowed.errors && matches!(subject.log.latched(), Some(Latch::Failed(_)))
+fn has_failed(subject: &LogUnderTest) -> bool {
+    subject.allowed.errors && matches!(subject.log.latch_reason(), Some(Latch::Failed(_)))
 }
 
-async fn out_of_range(subject: &Subject) -> Result<(), Violation> {
+async fn out_of_range(subject: &LogUnderTest) -> Result<(), Violation> {
     let beyond = subject.ledger.borrow().end() + 1_000_000;
     let start = subject.log.log_start();
     let mut offsets = vec![Offset(beyond)];
     if start.0 > 0 {
-        offsets.push(Offset(subject.world.below(start.0)));
+        offsets.push(Offset(subject.world.random_below(start.0)));
     }
-    for place in offsets {
-        let read = subject.log.read(place, 1000, subject.log.ack_end()).await;
+    for offset in offsets {
+        let read = subject.log.read(offset, 1000, subject.log.ack_end()).await;
         let rejected = match read {
             Err(ReadError::OutOfRange { .. }) => true,
             Err(ReadError::Damaged { .. }) => subject.is_damaged(),
@@ -175,15 +178,15 @@ async fn out_of_range(subject: &Subject) -> Result<(), Violation> {
         };
         ensure!(
             rejected,
-            "offset {place} is out of range, and a read of it succeeds"
+            "offset {offset} is out of range, and a read of it succeeds"
         );
     }
     Ok(())
 }
 
-async fn timestamps(subject: &Subject) -> Result<(), Violation> {
-    let timestamp = subject.world.clock.get() - subject.world.below(300) as i64;
-    let cuts = subject.ledger.borrow().cuts();
+async fn timestamps(subject: &LogUnderTest) -> Result<(), Violation> {
+    let timestamp = subject.world.clock.get() - subject.world.random_below(300) as i64;
+    let cuts = subject.ledger.borrow().truncations();
     let (start, end) = (subject.log.log_start().0, subject.log.readable_end().0);
     let expected = subject
         .ledger
@@ -192,13 +195,13 @@ async fn timestamps(subject: &Subject) -> Result<(), Violation> {
     let found = match subject.log.find_timestamp(Timestamp(timestamp)).await {
         Ok(found) => found.map(|(offset, at)| (offset.0, at.0)),
         Err(error) => {
-            let changed = subject.ledger.borrow().cuts() != cuts || subject.is_truncating();
+            let changed = subject.ledger.borrow().truncations() != cuts || subject.is_truncating();
             return check_expected(subject, &error, Offset(start), changed);
         }
     };
     subject.observe()?;
     let moved = subject.is_truncating()
-        || subject.ledger.borrow().cuts() != cuts
+        || subject.ledger.borrow().truncations() != cuts
         || subject.log.log_start().0 != start;
     if moved || subject.is_damaged() {
         return Ok(());

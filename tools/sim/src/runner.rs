@@ -50,8 +50,8 @@ const SHORT_LIVED: u64 = 4;
 /// [`Failure`] with the first violation, or with the message of a panic.
 pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
     match seed % COMPACTED {
-        0 => reported(seed, keep_all, compaction::run),
-        _ => reported(seed, keep_all, history::run),
+        0 => run_with_report(seed, keep_all, compaction::run),
+        _ => run_with_report(seed, keep_all, history::run),
     }
 }
 
@@ -61,8 +61,8 @@ pub fn run_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
 /// Same as [`run_history`].
 pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Failure>> {
     match seed % SHORT_LIVED {
-        0 => reported(seed, keep_all, short_incarnations::run),
-        _ => reported(seed, keep_all, history::run_journaled),
+        0 => run_with_report(seed, keep_all, short_incarnations::run),
+        _ => run_with_report(seed, keep_all, history::run_journaled),
     }
 }
 
@@ -72,7 +72,7 @@ pub fn run_journaled_history(seed: u64, keep_all: bool) -> Result<Report, Box<Fa
 /// # Errors
 /// Same as [`run_history`].
 pub fn run_every_prefix(seed: u64) -> Result<usize, Box<Failure>> {
-    caught(seed, &Rc::new(Trace::new(false)), prefix::run)
+    catch_failure(seed, &Rc::new(Trace::new(false)), prefix::run)
 }
 
 /// Like `run_every_prefix`, for a log that uses a journal.
@@ -80,16 +80,16 @@ pub fn run_every_prefix(seed: u64) -> Result<usize, Box<Failure>> {
 /// # Errors
 /// Same as [`run_history`].
 pub fn run_every_journaled_prefix(seed: u64) -> Result<usize, Box<Failure>> {
-    caught(seed, &Rc::new(Trace::new(false)), prefix::run_journaled)
+    catch_failure(seed, &Rc::new(Trace::new(false)), prefix::run_journaled)
 }
 
-fn reported(
+fn run_with_report(
     seed: u64,
     keep_all: bool,
     run: fn(u64, Rc<Trace>) -> Result<(), Violation>,
 ) -> Result<Report, Box<Failure>> {
     let trace = Rc::new(Trace::new(keep_all));
-    caught(seed, &trace, run)?;
+    catch_failure(seed, &trace, run)?;
     Ok(Report {
         hash: trace.hash(),
         lines: trace.lines(),
@@ -97,7 +97,7 @@ fn reported(
 }
 
 /// Runs a history of any simulator, and turns a violation or a panic into a [`Failure`].
-pub(super) fn caught<T>(
+pub(super) fn catch_failure<T>(
     seed: u64,
     trace: &Rc<Trace>,
     run: impl FnOnce(u64, Rc<Trace>) -> Result<T, Violation>,
@@ -130,7 +130,7 @@ pub fn run_many(
     jobs: usize,
     done: impl Fn() + Sync,
 ) -> Result<(), Box<Failure>> {
-    each_seed(
+    for_each_seed(
         |seed| run(seed, false).map(drop),
         first,
         histories,
@@ -140,7 +140,7 @@ pub fn run_many(
 }
 
 /// Runs a range of seeds in parallel, for any simulator; see [`run_many`].
-pub(super) fn each_seed(
+pub(super) fn for_each_seed(
     run: impl Fn(u64) -> Result<(), Box<Failure>> + Sync,
     first: u64,
     histories: u64,

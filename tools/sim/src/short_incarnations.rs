@@ -13,7 +13,7 @@ use super::history::{LogFixture, world};
 use super::incarnation::{Incarnation, Plan, plans};
 use super::journals::Journals;
 use super::trace::{Trace, Violation};
-use super::world::{AllowedFaults, Subject, trace};
+use super::world::{AllowedFaults, LogUnderTest, trace};
 use super::{admin, producer};
 
 const INCARNATIONS: u32 = 10;
@@ -50,7 +50,7 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
         };
         match incarnation
             .tasks
-            .block_on(live(incarnation.clone(), plans(&logs)))
+            .block_on(run_incarnation(incarnation.clone(), plans(&logs)))
         {
             Ok(result) => result?,
             Err(_) if incarnation.disk.is_crashed() => {}
@@ -63,7 +63,7 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     Ok(())
 }
 
-async fn live(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violation> {
+async fn run_incarnation(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violation> {
     let (subjects, world) = (
         incarnation.clone().open_all(plans).await?,
         &incarnation.world,
@@ -79,12 +79,12 @@ async fn live(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violatio
             .iter()
             .for_each(|it| it.ledger.borrow_mut().was_full());
     }
-    for left in (0..world.below(MAX_STEPS + 1)).rev() {
-        if left == 0 && world.one_in(2) {
-            incarnation.disk.crash_after(world.below(4));
+    for remaining in (0..world.random_below(MAX_STEPS + 1)).rev() {
+        if remaining == 0 && world.one_in(2) {
+            incarnation.disk.crash_after(world.random_below(4));
         }
-        let subject = &subjects[world.below(subjects.len() as u64) as usize];
-        match world.below(7) {
+        let subject = &subjects[world.random_below(subjects.len() as u64) as usize];
+        match world.random_below(7) {
             0 => admin::delete_records(subject).await?,
             1 => write_unsynced(subject).await,
             2 | 3 => append_to_all(&incarnation, &subjects).await,
@@ -96,7 +96,7 @@ async fn live(incarnation: Incarnation, plans: Vec<Plan>) -> Result<(), Violatio
 }
 
 /// Turns on `write.caching`, and moves the log's journaled frames to its files.
-async fn write_unsynced(subject: &Subject) {
+async fn write_unsynced(subject: &LogUnderTest) {
     trace!(subject.world, "{} writes without a sync", subject.name);
     subject.cached.set(true);
     subject.settings.borrow_mut().write_caching = true;
@@ -106,9 +106,9 @@ async fn write_unsynced(subject: &Subject) {
 }
 
 /// Appends to all logs concurrently, so that cores queue runs behind each other's writes.
-async fn append_to_all(incarnation: &Incarnation, subjects: &[Subject]) {
-    let start = |subject: Subject| {
-        incarnation.act(async move {
+async fn append_to_all(incarnation: &Incarnation, subjects: &[LogUnderTest]) {
+    let start = |subject: LogUnderTest| {
+        incarnation.spawn_actor(async move {
             subject.world.pause().await;
             producer::append_one(&subject).await.map(drop)
         })

@@ -45,19 +45,19 @@ impl World {
         }
     }
 
-    pub(super) fn below(&self, end: u64) -> u64 {
+    pub(super) fn random_below(&self, end: u64) -> u64 {
         self.rng.borrow_mut().u64(..end.max(1))
     }
 
     /// Returns true with a probability of one in `times`.
     pub(super) fn one_in(&self, times: u64) -> bool {
-        self.below(times) == 0
+        self.random_below(times) == 0
     }
 
     /// Yields a random number of times.
     pub(super) async fn pause(&self) {
         self.clock.set(self.clock.get() + 1);
-        for _ in 0..self.below(6) {
+        for _ in 0..self.random_below(6) {
             yield_now().await;
         }
     }
@@ -74,7 +74,7 @@ pub(super) struct AllowedFaults {
 
 /// One open log with its model.
 #[derive(Clone)]
-pub(super) struct Subject {
+pub(super) struct LogUnderTest {
     pub(super) world: World,
     pub(super) name: usize,
     pub(super) id: LogId,
@@ -96,18 +96,18 @@ pub(super) struct Subject {
     pub(super) journal: Option<Storage<MemoryDisk>>,
 }
 
-impl Subject {
+impl LogUnderTest {
     /// Starts the one writer if there is something to write, as a shard does.
-    pub(super) fn kick(&self) {
-        if self.leaves_to_journal() || self.writing.get() || !self.log.wants_writer() {
+    pub(super) fn start_writer(&self) {
+        if self.defers_to_journal() || self.writing.get() || !self.log.needs_writer() {
             return;
         }
         self.writing.set(true);
         let subject = self.clone();
         self.tasks.spawn(async move {
-            while subject.log.wants_writer() {
+            while subject.log.needs_writer() {
                 subject.log.write_pending().await;
-                if subject.log.wants_space() {
+                if subject.log.needs_preallocation() {
                     let log = subject.log.clone();
                     subject
                         .tasks
@@ -120,7 +120,7 @@ impl Subject {
 
     /// Whether to skip writing the log for now, because the journal takes or already has all
     /// non-durable frames.
-    fn leaves_to_journal(&self) -> bool {
+    fn defers_to_journal(&self) -> bool {
         let Some(storage) = &self.journal else {
             return false;
         };
@@ -165,9 +165,9 @@ impl Subject {
             ledger.drop_from(accepted)?;
         }
         if !self.is_damaged() {
-            ledger.seen(start, durable, ack)?;
+            ledger.check_positions(start, durable, ack)?;
         }
-        match self.log.latched() {
+        match self.log.latch_reason() {
             Some(Latch::Failed(reason)) => {
                 ensure!(
                     self.allowed.errors || ledger.has_flipped_bits(),
@@ -199,7 +199,7 @@ impl Subject {
             let mut ledger = self.ledger.borrow_mut();
             let accepted = ledger.accepted(base, next, epoch, sent.clone(), self.may_drop());
             accepted.map_err(AppendFailure::Violation)?;
-            if self.retains() {
+            if self.has_retention() {
                 ledger.may_start_at(next);
             }
         }
@@ -209,37 +209,37 @@ impl Subject {
             self.name,
             if appended.duplicate { " again" } else { "" }
         );
-        self.kick();
+        self.start_writer();
         Ok(appended)
     }
 
     /// Waits until the batch that ends at `next` is acknowledged. Returns `false` if it never will
     /// be.
     pub(super) async fn acknowledged(&self, next: Offset) -> Result<bool, Violation> {
-        let cuts = self.ledger.borrow().cuts();
+        let cuts = self.ledger.borrow().truncations();
         loop {
             self.observe()?;
-            let gone = next.0 > self.ledger.borrow().end();
-            if gone || self.ledger.borrow().cuts() != cuts {
+            let is_rolled_back = next.0 > self.ledger.borrow().end();
+            if is_rolled_back || self.ledger.borrow().truncations() != cuts {
                 return Ok(false);
             }
             if self.log.ack_end() >= next {
                 if !self.cached.get() {
-                    self.ledger.borrow_mut().promised(next.0);
+                    self.ledger.borrow_mut().record_durable_ack(next.0);
                 }
                 trace!(self.world, "{} acknowledged {next}", self.name);
                 return Ok(true);
             }
-            if self.log.latched().is_some() {
+            if self.log.latch_reason().is_some() {
                 return Ok(false);
             }
-            self.kick();
+            self.start_writer();
             self.log.changed().await;
         }
     }
 
     /// Waits until no truncation is waiting or running, then registers an append in progress.
-    pub(super) async fn enter(&self) {
+    pub(super) async fn begin_append(&self) {
         while self.closed.get() {
             self.wait().await;
         }
@@ -272,7 +272,7 @@ impl Subject {
     /// Whether the log's state alone explains a rejection with this code.
     pub(super) fn explains(&self, code: ErrorCode) -> bool {
         match code {
-            ErrorCode::KafkaStorageError => self.log.latched().is_some(),
+            ErrorCode::KafkaStorageError => self.log.latch_reason().is_some(),
             ErrorCode::ThrottlingQuotaExceeded => true,
             _ => false,
         }
@@ -286,7 +286,7 @@ impl Subject {
 
     /// Whether the log reports damage and therefore serves less than it holds.
     pub(super) fn is_damaged(&self) -> bool {
-        matches!(self.log.latched(), Some(Latch::Damaged { .. }))
+        matches!(self.log.latch_reason(), Some(Latch::Damaged { .. }))
     }
 
     /// Adds the log's positions to the trace.
@@ -302,13 +302,13 @@ impl Subject {
             log.ack_end(),
             log.readable_end(),
             log.accepted_end(),
-            log.latched(),
-            log.wants_writer()
+            log.latch_reason(),
+            log.needs_writer()
         );
     }
 
     /// Whether retention may move the log start.
-    pub(super) fn retains(&self) -> bool {
+    pub(super) fn has_retention(&self) -> bool {
         let settings = self.settings.borrow();
         settings.retention_ms.is_some() || settings.retention_bytes.is_some()
     }
@@ -319,7 +319,7 @@ impl Subject {
     }
 
     fn in_chunks(&self, frame: &[u8]) -> Vec<bytes::Bytes> {
-        let at = self.world.below(frame.len() as u64) as usize;
+        let at = self.world.random_below(frame.len() as u64) as usize;
         let (first, second) = frame.split_at(at);
         let chunks = [first, second].map(bytes::Bytes::copy_from_slice);
         chunks

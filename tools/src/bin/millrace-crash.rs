@@ -109,7 +109,7 @@ fn run(crash: &Crash) -> io::Result<bool> {
     }
 }
 
-fn drive(during: During, options: Options) -> io::Result<Result<Totals, Failed>> {
+fn drive(workload: During, options: Options) -> io::Result<Result<Totals, Failed>> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
@@ -125,7 +125,7 @@ fn drive(during: During, options: Options) -> io::Result<Result<Totals, Failed>>
         }
     };
     let outcome = runtime.block_on(async {
-        match during {
+        match workload {
             During::Produce => CrashTest::new(options).run(progress).await,
             During::CreateDelete => ChurnTest::new(options).run(progress).await,
         }

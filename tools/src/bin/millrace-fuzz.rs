@@ -42,7 +42,7 @@ struct Input(Vec<u8>);
 
 /// Number of characters of a panic message to print. An assertion that compares blocks would fill
 /// the screen, and the input is printed anyway.
-const SHOWN_MESSAGE_LEN: usize = 600;
+const MAX_MESSAGE_CHARS: usize = 600;
 
 fn parse_input(text: &str) -> Result<Input, String> {
     unhex(text)
@@ -66,7 +66,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if let Some(Input(input)) = &fuzz.input {
-        return feed_one(&chosen, input);
+        return run_input(&chosen, input);
     }
     if let Some(directory) = &fuzz.write_corpus {
         return write_corpus(&chosen, directory);
@@ -93,15 +93,15 @@ fn main() -> ExitCode {
 }
 
 fn choose(names: &[String]) -> Result<Vec<Target>, String> {
-    let all = targets();
+    let all_targets = targets();
     let unknown = names
         .iter()
-        .find(|name| all.iter().all(|target| target.name != **name));
+        .find(|name| all_targets.iter().all(|target| target.name != **name));
     if let Some(unknown) = unknown {
         return Err(unknown.clone());
     }
-    let wanted = |target: &Target| names.is_empty() || names.iter().any(|n| n == target.name);
-    Ok(all.into_iter().filter(wanted).collect())
+    let is_selected = |target: &Target| names.is_empty() || names.iter().any(|n| n == target.name);
+    Ok(all_targets.into_iter().filter(is_selected).collect())
 }
 
 fn shorten_panics() {
@@ -109,7 +109,7 @@ fn shorten_panics() {
         let message = panic.to_string();
         let end = message
             .char_indices()
-            .nth(SHOWN_MESSAGE_LEN)
+            .nth(MAX_MESSAGE_CHARS)
             .map_or(message.len(), |(at, _)| at);
         eprintln!("{}", &message[..end]);
     }));
@@ -128,7 +128,7 @@ fn write_corpus(chosen: &[Target], directory: &Path) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn feed_one(chosen: &[Target], input: &[u8]) -> ExitCode {
+fn run_input(chosen: &[Target], input: &[u8]) -> ExitCode {
     let [target] = chosen else {
         eprintln!("error: --input needs exactly one target");
         return ExitCode::from(2);

@@ -43,7 +43,7 @@ impl ReadRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
     /// An offset is missing or repeated.
-    NotDense {
+    NotContiguous {
         /// The expected offset.
         expected: Offset,
         /// The actual offset.
@@ -62,7 +62,7 @@ pub enum Violation {
         offset: Offset,
     },
     /// The record appears twice.
-    Twice {
+    Duplicate {
         /// The record.
         id: RecordId,
         /// The offset of the first copy.
@@ -99,9 +99,9 @@ pub enum Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = |id: &RecordId| format!("record {} of lane {}", id.number, id.lane);
+        let describe = |id: &RecordId| format!("record {} of lane {}", id.number, id.lane);
         match self {
-            Self::NotDense { expected, found } => {
+            Self::NotContiguous { expected, found } => {
                 write!(f, "found offset {found}, expected {expected}")
             }
             Self::Foreign { offset } => write!(f, "the record at offset {offset} was never sent"),
@@ -109,18 +109,22 @@ impl fmt::Display for Violation {
                 write!(
                     f,
                     "{} at offset {offset} differs from the value that was sent",
-                    named(id)
+                    describe(id)
                 )
             }
-            Self::Twice { id, first, second } => {
+            Self::Duplicate { id, first, second } => {
                 write!(
                     f,
                     "{} is at offset {first} and again at {second}",
-                    named(id)
+                    describe(id)
                 )
             }
             Self::OutOfOrder { id, offset, after } => {
-                write!(f, "{} at offset {offset} follows record {after}", named(id))
+                write!(
+                    f,
+                    "{} at offset {offset} follows record {after}",
+                    describe(id)
+                )
             }
             Self::Lost {
                 id,
@@ -129,10 +133,10 @@ impl fmt::Display for Violation {
                 write!(
                     f,
                     "{} was acknowledged at offset {offset} and is lost",
-                    named(id)
+                    describe(id)
                 )
             }
-            Self::Lost { id, .. } => write!(f, "{} was acknowledged and is lost", named(id)),
+            Self::Lost { id, .. } => write!(f, "{} was acknowledged and is lost", describe(id)),
             Self::Moved {
                 id,
                 acked_at,
@@ -140,7 +144,7 @@ impl fmt::Display for Violation {
             } => write!(
                 f,
                 "{} was acknowledged at offset {acked_at} but is at {found}",
-                named(id)
+                describe(id)
             ),
         }
     }
@@ -157,25 +161,25 @@ pub fn check(
     read: &[ReadRecord],
 ) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let found = check_what_stands(partition, after, start, read, &mut violations);
-    check_what_was_acknowledged(partition, before, after, &found, &mut violations);
+    let offsets = check_stored(partition, after, start, read, &mut violations);
+    check_acknowledged(partition, before, after, &offsets, &mut violations);
     violations
 }
 
-fn check_what_stands(
+fn check_stored(
     partition: usize,
     after: &Ledger,
     start: Offset,
     read: &[ReadRecord],
     violations: &mut Vec<Violation>,
 ) -> HashMap<RecordId, Offset> {
-    let mut found = HashMap::with_capacity(read.len());
+    let mut offsets = HashMap::with_capacity(read.len());
     let mut last_of_lane: HashMap<u32, u64> = HashMap::new();
     let mut expected = start;
     for record in read {
         let offset = record.offset;
         if offset != expected {
-            violations.push(Violation::NotDense {
+            violations.push(Violation::NotContiguous {
                 expected,
                 found: offset,
             });
@@ -191,8 +195,8 @@ fn check_what_stands(
         if sent.fingerprint != record.fingerprint {
             violations.push(Violation::Altered { id, offset });
         }
-        if let Some(first) = found.insert(id, offset) {
-            violations.push(Violation::Twice {
+        if let Some(first) = offsets.insert(id, offset) {
+            violations.push(Violation::Duplicate {
                 id,
                 first,
                 second: offset,
@@ -207,31 +211,31 @@ fn check_what_stands(
             });
         }
     }
-    found
+    offsets
 }
 
-fn check_what_was_acknowledged(
+fn check_acknowledged(
     partition: usize,
     before: &Ledger,
     after: &Ledger,
-    found: &HashMap<RecordId, Offset>,
+    offsets: &HashMap<RecordId, Offset>,
     violations: &mut Vec<Violation>,
 ) {
-    let ack_in = |ledger: &Ledger, id| ledger.record(id).map_or(Ack::Awaited, |sent| sent.ack);
+    let ack_in = |ledger: &Ledger, id| ledger.record(id).map_or(Ack::Pending, |sent| sent.ack);
     for (lane, records) in (0..)
         .zip(&after.lanes)
         .filter(|(_, lane)| lane.partition == partition)
     {
         for number in 0..records.sent.len() as u64 {
             let id = RecordId { lane, number };
-            match (found.get(&id), ack_in(before, id), ack_in(after, id)) {
-                (None, Ack::Awaited, _) => {}
+            match (offsets.get(&id), ack_in(before, id), ack_in(after, id)) {
+                (None, Ack::Pending, _) => {}
                 (None, ack, _) => violations.push(Violation::Lost { id, ack }),
-                (Some(&found), _, Ack::At(acked_at)) if found != acked_at => {
+                (Some(&offsets), _, Ack::At(acked_at)) if offsets != acked_at => {
                     violations.push(Violation::Moved {
                         id,
                         acked_at,
-                        found,
+                        found: offsets,
                     });
                 }
                 (Some(_), _, _) => {}
@@ -270,7 +274,7 @@ mod tests {
                     read.push(ReadRecord::new(offset, &value));
                 }
                 if (lane, number) != (0, 5) {
-                    ledger.acked(id, Some(offset));
+                    ledger.record_ack(id, Some(offset));
                 }
             }
         }
@@ -307,24 +311,28 @@ mod tests {
         let (ledger, mut read) = history();
         let lost = read.remove(4);
         renumber(&mut read);
-        let seen = violations(&ledger, &read);
-        assert!(seen.contains(&Violation::Lost {
+        let reported = violations(&ledger, &read);
+        assert!(reported.contains(&Violation::Lost {
             id: lost.id.unwrap(),
             ack: Ack::At(Offset(4))
         }));
-        assert!(seen.iter().any(|v| matches!(v, Violation::Moved { .. })));
+        assert!(
+            reported
+                .iter()
+                .any(|v| matches!(v, Violation::Moved { .. }))
+        );
     }
 
     #[test]
     fn a_hole_is_reported_as_a_gap_and_a_loss() {
         let (ledger, mut read) = history();
         read.remove(4);
-        let seen = violations(&ledger, &read);
-        assert!(seen.contains(&Violation::NotDense {
+        let reported = violations(&ledger, &read);
+        assert!(reported.contains(&Violation::NotContiguous {
             expected: Offset(4),
             found: Offset(5)
         }));
-        assert!(seen.contains(&Violation::Lost {
+        assert!(reported.contains(&Violation::Lost {
             id: id(0, 2),
             ack: Ack::At(Offset(4))
         }));
@@ -342,7 +350,7 @@ mod tests {
         let (first, second) = (Offset(10), Offset(12));
         assert_eq!(
             violations(&ledger, &read),
-            [Violation::Twice {
+            [Violation::Duplicate {
                 id: id(0, 5),
                 first,
                 second
@@ -362,17 +370,17 @@ mod tests {
         );
         // The order is checked even without acknowledgements.
         for sent in ledger.lanes.iter_mut().flat_map(|lane| &mut lane.sent) {
-            sent.ack = Ack::Awaited;
+            sent.ack = Ack::Pending;
         }
-        let seen = violations(&ledger, &read);
+        let reported = violations(&ledger, &read);
         let (id, offset) = (id(0, 2), Offset(4));
         assert!(
-            seen.contains(&Violation::OutOfOrder {
+            reported.contains(&Violation::OutOfOrder {
                 id,
                 offset,
                 after: 3
             }),
-            "{seen:?}"
+            "{reported:?}"
         );
     }
 
@@ -402,16 +410,16 @@ mod tests {
     fn records_acknowledged_during_a_read_may_be_missing_but_not_moved() {
         let (after, mut read) = history();
         let mut before = after.clone();
-        before.lanes[1].sent[5].ack = Ack::Awaited;
+        before.lanes[1].sent[5].ack = Ack::Pending;
         let last = read.pop().unwrap();
         assert_eq!(check(0, &before, &after, Offset(0), &read), []);
         read.push(ReadRecord {
             offset: Offset(12),
             ..last
         });
-        let seen = check(0, &before, &after, Offset(0), &read);
+        let reported = check(0, &before, &after, Offset(0), &read);
         let (acked_at, found) = (Offset(11), Offset(12));
-        assert!(seen.contains(&Violation::Moved {
+        assert!(reported.contains(&Violation::Moved {
             id: id(1, 5),
             acked_at,
             found
@@ -421,10 +429,10 @@ mod tests {
     #[test]
     fn a_record_acknowledged_without_an_offset_must_exist_at_some_offset() {
         let (mut ledger, mut read) = history();
-        ledger.acked(id(1, 5), None);
+        ledger.record_ack(id(1, 5), None);
         assert_eq!(violations(&ledger, &read), []);
         read.pop();
-        let ack = Ack::Somewhere;
+        let ack = Ack::UnknownOffset;
         assert_eq!(
             violations(&ledger, &read),
             [Violation::Lost { id: id(1, 5), ack }]

@@ -51,8 +51,8 @@ const CLEANUP_POLL: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExpectedState {
     Exists,
-    Gone,
-    Either,
+    Deleted,
+    Unknown,
 }
 
 type Names = Arc<Mutex<BTreeMap<String, ExpectedState>>>;
@@ -81,7 +81,7 @@ impl ChurnTest {
                 .to_vec(),
         };
         let names = (0..NAMES)
-            .map(|index| (format!("churn-{index}"), ExpectedState::Gone))
+            .map(|index| (format!("churn-{index}"), ExpectedState::Deleted))
             .collect();
         Self {
             rng: Rng::with_seed(options.seed),
@@ -99,9 +99,9 @@ impl ChurnTest {
     pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, Failed> {
         while self.totals.cycles < self.options.cycles {
             let outcome = self.cycle().await;
-            outcome.map_err(|what| Failed {
+            outcome.map_err(|message| Failed {
                 cycle: self.totals.cycles,
-                what,
+                what: message,
             })?;
             self.totals.cycles += 1;
             progress(&self.totals);
@@ -113,7 +113,7 @@ impl ChurnTest {
     async fn cycle(&mut self) -> Result<(), String> {
         let started = Instant::now();
         let (broker, address) = self.command.start().await.map_err(describe)?;
-        self.totals.longest_start = self.totals.longest_start.max(started.elapsed());
+        self.totals.max_startup_time = self.totals.max_startup_time.max(started.elapsed());
         let trust = Trust::FirstUse(self.options.dir.join("known_brokers"));
         let mut connect = ConnectOptions::new(address, trust);
         connect.request_timeout = REQUEST_TIMEOUT;
@@ -135,11 +135,11 @@ impl ChurnTest {
         tokio::time::sleep(MAX_RUN.mul_f64(self.rng.f64())).await;
         broker.kill().map_err(describe)?;
         self.totals.kills += 1;
-        // Abort the requests in flight. Their names are already marked as `Either`.
+        // Abort the requests in flight. Their names are already marked as `Unknown`.
         churners.abort_all();
         while let Some(ended) = churners.join_next().await {
             match ended {
-                Ok(Err(what)) => return Err(what),
+                Ok(Err(message)) => return Err(message),
                 Err(error) if error.is_panic() => return Err(describe(error)),
                 Ok(Ok(())) | Err(_) => {}
             }
@@ -152,29 +152,31 @@ impl ChurnTest {
         let exists = |name: &str| metadata.topics.iter().any(|topic| topic.name == name);
         {
             let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-            for (name, known) in names.iter_mut() {
-                let found = if exists(name) {
+            for (name, expected) in names.iter_mut() {
+                let actual = if exists(name) {
                     ExpectedState::Exists
                 } else {
-                    ExpectedState::Gone
+                    ExpectedState::Deleted
                 };
-                if *known != ExpectedState::Either && *known != found {
-                    return Err(format!("topic {name} should be {known:?} and is {found:?}"));
+                if *expected != ExpectedState::Unknown && *expected != actual {
+                    return Err(format!(
+                        "topic {name} should be {expected:?} and is {actual:?}"
+                    ));
                 }
-                *known = found;
+                *expected = actual;
             }
         }
         for topic in &metadata.topics {
-            let whole = is_whole(client, topic).await;
-            whole.map_err(|error| format!("topic {} is incomplete: {error}", topic.name))?;
+            let result = check_topic(client, topic).await;
+            result.map_err(|error| format!("topic {} is incomplete: {error}", topic.name))?;
             self.totals.acknowledged += u64::from(topic.partitions());
         }
         self.totals.checks += 1;
-        self.no_orphans(&metadata.topics).await
+        self.wait_for_cleanup(&metadata.topics).await
     }
 
     /// Waits until only the directories of these topics remain.
-    async fn no_orphans(&self, topics: &[Topic]) -> Result<(), String> {
+    async fn wait_for_cleanup(&self, topics: &[Topic]) -> Result<(), String> {
         let deadline = Instant::now() + CLEANUP_TIMEOUT;
         loop {
             let orphans = orphans(&self.command.data_dir.join("logs"), topics)?;
@@ -191,20 +193,20 @@ impl ChurnTest {
 
 /// Creates and deletes one task's topics until a request is interrupted.
 async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Result<(), String> {
-    let ours = |number: usize| number % CHURNERS == index;
-    let set = |name: &str, known| {
+    let is_assigned = |number: usize| number % CHURNERS == index;
+    let set = |name: &str, state| {
         names
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .insert(name.into(), known)
+            .insert(name.into(), state)
     };
     loop {
         let number = rng.usize(..NAMES);
-        if !ours(number) {
+        if !is_assigned(number) {
             continue;
         }
         let name = format!("churn-{number}");
-        let existed = set(&name, ExpectedState::Either) == Some(ExpectedState::Exists);
+        let existed = set(&name, ExpectedState::Unknown) == Some(ExpectedState::Exists);
         let outcome = if existed {
             client.delete_topic(&name).await
         } else {
@@ -216,7 +218,7 @@ async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Resu
             Ok(()) => drop(set(
                 &name,
                 if existed {
-                    ExpectedState::Gone
+                    ExpectedState::Deleted
                 } else {
                     ExpectedState::Exists
                 },
@@ -230,15 +232,15 @@ async fn churn(client: Client, names: Names, index: usize, mut rng: Rng) -> Resu
         }
         if !existed && rng.bool() {
             // Give some topics data before they are deleted.
-            let _ = is_whole_named(&client, &name).await;
+            let _ = check_topic_by_name(&client, &name).await;
         }
     }
 }
 
-async fn is_whole_named(client: &Client, name: &str) -> Result<(), ClientError> {
+async fn check_topic_by_name(client: &Client, name: &str) -> Result<(), ClientError> {
     let topics = client.metadata(Some(&[name])).await?.topics;
     match topics.first() {
-        Some(topic) => is_whole(client, topic).await,
+        Some(topic) => check_topic(client, topic).await,
         None => Err(ClientError::Broker {
             code: ErrorCode::UnknownTopicOrPartition,
             message: "the topic is missing from the metadata".into(),
@@ -247,7 +249,7 @@ async fn is_whole_named(client: &Client, name: &str) -> Result<(), ClientError> 
 }
 
 /// Sends a record to every partition and reads it back.
-async fn is_whole(client: &Client, topic: &Topic) -> Result<(), ClientError> {
+async fn check_topic(client: &Client, topic: &Topic) -> Result<(), ClientError> {
     let producer = client.producer(ProducerOptions::new(&topic.name)).await?;
     for partition in 0..topic.partitions() {
         let record = ProducerRecord::new("whole").to_partition(PartitionId(partition));

@@ -28,7 +28,7 @@ pub(super) struct Followers(Vec<Follower>);
 #[derive(Debug)]
 struct Follower {
     topic: WrittenTopic,
-    seen: ReadRecords,
+    records: ReadRecords,
     task: JoinHandle<Result<(), ClientError>>,
 }
 
@@ -51,9 +51,9 @@ impl Followers {
         let ledger = ledger.snapshot();
         for mut follower in self.0 {
             let sent = follower.topic.records_in(&ledger);
-            let seen = follower.wait_for(sent).await?;
-            check_topic(&follower.topic, &ledger, &ledger, &seen)
-                .map_err(|what| format!("in the records that the follower read, {what}"))?;
+            let records = follower.wait_for(sent).await?;
+            check_topic(&follower.topic, &ledger, &ledger, &records)
+                .map_err(|message| format!("in the records that the follower read, {message}"))?;
         }
         Ok(())
     }
@@ -61,19 +61,23 @@ impl Followers {
 
 impl Follower {
     fn start(client: Client, topic: WrittenTopic) -> Self {
-        let seen = ReadRecords::new(Mutex::new(vec![Vec::new(); topic.partitions as usize]));
-        let task = tokio::spawn(follow(client, topic.clone(), Arc::clone(&seen)));
-        Self { topic, seen, task }
+        let records = ReadRecords::new(Mutex::new(vec![Vec::new(); topic.partitions as usize]));
+        let task = tokio::spawn(follow(client, topic.clone(), Arc::clone(&records)));
+        Self {
+            topic,
+            records,
+            task,
+        }
     }
 
     /// Waits until `count` records have been seen, and returns them.
     async fn wait_for(&mut self, count: usize) -> Result<Vec<Vec<ReadRecord>>, String> {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
-            let seen: usize = lock(&self.seen).iter().map(Vec::len).sum();
+            let seen: usize = lock(&self.records).iter().map(Vec::len).sum();
             if seen >= count {
                 self.task.abort();
-                return Ok(std::mem::take(&mut *lock(&self.seen)));
+                return Ok(std::mem::take(&mut *lock(&self.records)));
             }
             let name = &self.topic.name;
             if self.task.is_finished() {
@@ -90,16 +94,20 @@ impl Follower {
     }
 }
 
-async fn follow(client: Client, topic: WrittenTopic, seen: ReadRecords) -> Result<(), ClientError> {
+async fn follow(
+    client: Client,
+    topic: WrittenTopic,
+    consumed: ReadRecords,
+) -> Result<(), ClientError> {
     let mut consumer = open(&client, &topic).await?;
     loop {
         let record = consumer.next().await?;
         let value = record.value.as_deref().unwrap_or_default();
-        lock(&seen)[record.partition.0 as usize].push(ReadRecord::new(record.offset, value));
+        lock(&consumed)[record.partition.0 as usize].push(ReadRecord::new(record.offset, value));
     }
 }
 
-fn lock(seen: &ReadRecords) -> MutexGuard<'_, Vec<Vec<ReadRecord>>> {
+fn lock(records: &ReadRecords) -> MutexGuard<'_, Vec<Vec<ReadRecord>>> {
     // A consumer that panicked has already failed the test.
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+    records.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -56,7 +56,7 @@ pub fn fingerprint(value: &[u8]) -> u64 {
 
 /// A record that a writer handed to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SentRecord {
     /// The [`fingerprint`] of the value.
     pub fingerprint: u64,
     /// The acknowledgement, if any.
@@ -67,12 +67,12 @@ pub struct Sent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ack {
     /// Not acknowledged so far.
-    Awaited,
+    Pending,
     /// Stored at this offset.
     At(Offset),
     /// Stored at an unknown offset. This happens for a duplicate batch that is older than those
     /// whose offsets the broker remembers.
-    Somewhere,
+    UnknownOffset,
 }
 
 /// One writer's stream into one partition.
@@ -81,7 +81,7 @@ pub struct Lane {
     /// Index of the partition in the test.
     pub partition: usize,
     /// The lane's records, indexed by number.
-    pub sent: Vec<Sent>,
+    pub sent: Vec<SentRecord>,
 }
 
 /// All lanes.
@@ -120,9 +120,9 @@ impl Ledger {
     /// If `id` is not the lane's next ID.
     pub fn sent(&mut self, id: RecordId, value: &[u8]) {
         assert_eq!(id, self.next_id(id.lane), "records are entered in order");
-        let record = Sent {
+        let record = SentRecord {
             fingerprint: fingerprint(value),
-            ack: Ack::Awaited,
+            ack: Ack::Pending,
         };
         self.lanes[id.lane as usize].sent.push(record);
     }
@@ -131,8 +131,8 @@ impl Ledger {
     ///
     /// # Panics
     /// If the record was never sent.
-    pub fn acked(&mut self, id: RecordId, at: Option<Offset>) {
-        self.record_mut(id).ack = at.map_or(Ack::Somewhere, Ack::At);
+    pub fn record_ack(&mut self, id: RecordId, at: Option<Offset>) {
+        self.record_mut(id).ack = at.map_or(Ack::UnknownOffset, Ack::At);
         self.acknowledged += 1;
     }
 
@@ -147,26 +147,26 @@ impl Ledger {
         (0..)
             .zip(&self.lanes)
             .filter_map(|(lane, Lane { sent, .. })| {
-                let awaits = |record: &&Sent| record.ack == Ack::Awaited;
-                let first = sent.iter().position(|record| awaits(&record))?;
+                let is_pending = |record: &&SentRecord| record.ack == Ack::Pending;
+                let first = sent.iter().position(|record| is_pending(&record))?;
                 let id = RecordId {
                     lane,
                     number: first as u64,
                 };
-                Some((id, sent.iter().filter(awaits).count()))
+                Some((id, sent.iter().filter(is_pending).count()))
             })
     }
 
     /// Returns the ledger entry of a record.
     #[must_use]
-    pub fn record(&self, id: RecordId) -> Option<&Sent> {
+    pub fn record(&self, id: RecordId) -> Option<&SentRecord> {
         self.lanes
             .get(id.lane as usize)?
             .sent
             .get(usize::try_from(id.number).ok()?)
     }
 
-    fn record_mut(&mut self, id: RecordId) -> &mut Sent {
+    fn record_mut(&mut self, id: RecordId) -> &mut SentRecord {
         let number = usize::try_from(id.number).expect("numbers count records in memory");
         &mut self.lanes[id.lane as usize].sent[number]
     }

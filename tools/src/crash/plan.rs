@@ -43,7 +43,7 @@ pub enum Check {
     /// Read nothing.
     Skip,
     /// Read everything before the kill.
-    Whole,
+    Full,
     /// Read everything with readers that the kill interrupts and that resume after the restart.
     Interrupted,
 }
@@ -57,7 +57,7 @@ impl Cycle {
             early_kills.push(rng.f64() * EARLY_KILL_SPAN);
         }
         let check = match rng.u8(..10) {
-            0..5 => Check::Whole,
+            0..5 => Check::Full,
             5..7 => Check::Interrupted,
             _ => Check::Skip,
         };
@@ -94,7 +94,7 @@ mod tests {
     fn every_cycle_kind_occurs_early() {
         let mut rng = Rng::with_seed(5);
         let cycles: Vec<_> = (0..60).map(|_| Cycle::random(&mut rng)).collect();
-        for check in [Check::Skip, Check::Whole, Check::Interrupted] {
+        for check in [Check::Skip, Check::Full, Check::Interrupted] {
             assert!(cycles.iter().any(|cycle| cycle.check == check), "{check:?}");
         }
         assert!(cycles.iter().any(|cycle| cycle.early_kills.len() > 1));

@@ -88,7 +88,7 @@ pub struct Totals {
     /// Number of records checked, counting repeats.
     pub records_checked: u64,
     /// The longest startup time.
-    pub longest_start: Duration,
+    pub max_startup_time: Duration,
 }
 
 impl fmt::Display for Totals {
@@ -103,7 +103,7 @@ impl fmt::Display for Totals {
             self.acknowledged,
             self.checks,
             self.records_checked,
-            self.longest_start.as_millis()
+            self.max_startup_time.as_millis()
         )
     }
 }
@@ -132,7 +132,7 @@ pub struct CrashTest {
     rng: Rng,
     command: BrokerCommand,
     /// The duration of the last startup.
-    usual_start: Duration,
+    last_startup_time: Duration,
     totals: Totals,
 }
 
@@ -156,12 +156,12 @@ impl CrashTest {
             args: arguments((options.partitions > 0).then_some(MAX_SHARDS - 1)),
         };
         let rng = Rng::with_seed(options.seed);
-        let usual_start = Duration::ZERO;
+        let last_startup_time = Duration::ZERO;
         Self {
             options,
             rng,
             command,
-            usual_start,
+            last_startup_time,
             totals: Totals::default(),
         }
     }
@@ -172,9 +172,9 @@ impl CrashTest {
     /// The first failure. The directory keeps the data and the log for analysis.
     pub async fn run(mut self, mut progress: impl FnMut(&Totals)) -> Result<Totals, Failed> {
         let outcome = self.run_cycles(&mut progress).await;
-        outcome.map_err(|what| Failed {
+        outcome.map_err(|message| Failed {
             cycle: self.totals.cycles,
-            what,
+            what: message,
         })?;
         Ok(self.totals)
     }
@@ -206,7 +206,7 @@ impl CrashTest {
         let mut interrupted = None;
         match plan.check {
             Check::Skip => {}
-            Check::Whole => self.checked(generation.check().await)?,
+            Check::Full => self.checked(generation.check().await)?,
             Check::Interrupted => {
                 interrupted = Some(generation.check());
                 tokio::time::sleep(plan.run.mul_f64(self.rng.f64() / 4.0)).await;
@@ -218,7 +218,7 @@ impl CrashTest {
         }
         for &share in &plan.early_kills {
             let broker = self.command.spawn().map_err(describe)?;
-            tokio::time::sleep(self.usual_start.mul_f64(share)).await;
+            tokio::time::sleep(self.last_startup_time.mul_f64(share)).await;
             broker.kill().map_err(describe)?;
             self.totals.kills_during_start += 1;
         }
@@ -234,8 +234,8 @@ impl CrashTest {
     async fn start(&mut self) -> Result<BrokerProcess, String> {
         let started = Instant::now();
         let (broker, _) = self.command.start().await.map_err(describe)?;
-        self.usual_start = started.elapsed();
-        self.totals.longest_start = self.totals.longest_start.max(self.usual_start);
+        self.last_startup_time = started.elapsed();
+        self.totals.max_startup_time = self.totals.max_startup_time.max(self.last_startup_time);
         Ok(broker)
     }
 
@@ -343,8 +343,8 @@ impl CrashTest {
             }
         }
         let metrics = client.metrics().await.unwrap_or_else(describe);
-        let kept = std::fs::write(self.options.dir.join("metrics.txt"), metrics);
-        kept.map_or_else(describe, |()| text)
+        let saved = std::fs::write(self.options.dir.join("metrics.txt"), metrics);
+        saved.map_or_else(describe, |()| text)
     }
 
     fn checked(
@@ -382,12 +382,12 @@ impl Generation {
 /// Returns the broker's arguments. If `shards` is given, the broker runs that many shards with
 /// the journal on.
 fn arguments(shards: Option<u8>) -> Vec<OsString> {
-    let mut all = vec!["--http=127.0.0.1:0".into(), "--kafka=none".into()];
+    let mut all_args = vec!["--http=127.0.0.1:0".into(), "--kafka=none".into()];
     if let Some(shards) = shards {
-        all.push(format!("--cores={shards}").into());
-        all.extend(["--shard-pinned=false".into(), "--journal=on".into()]);
+        all_args.push(format!("--cores={shards}").into());
+        all_args.extend(["--shard-pinned=false".into(), "--journal=on".into()]);
     }
-    all
+    all_args
 }
 
 fn describe(error: impl fmt::Display) -> String {

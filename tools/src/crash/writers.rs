@@ -175,10 +175,10 @@ impl Stream {
 impl Writer {
     async fn run(mut self) -> Result<(), ClientError> {
         let (sender, deliveries) = mpsc::channel(MAX_OUTSTANDING);
-        let acknowledging = tokio::spawn(enter_acknowledgements(deliveries, self.ledger.clone()));
+        let ack_task = tokio::spawn(record_acks(deliveries, self.ledger.clone()));
         let outcome = self.write(&sender).await;
         drop(sender);
-        let acknowledged = match acknowledging.await {
+        let acknowledged = match ack_task.await {
             Ok(acknowledged) => acknowledged,
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
         };
@@ -224,13 +224,13 @@ impl Writer {
     }
 }
 
-async fn enter_acknowledgements(
+async fn record_acks(
     mut deliveries: mpsc::Receiver<(RecordId, Delivery)>,
     ledger: SharedLedger,
 ) -> Result<(), ClientError> {
     while let Some((id, delivery)) = deliveries.recv().await {
         let stored = delivery.await?;
-        ledger.with(|ledger| ledger.acked(id, stored.offset));
+        ledger.with(|ledger| ledger.record_ack(id, stored.offset));
     }
     Ok(())
 }

@@ -90,8 +90,8 @@ impl Budget {
     fn is_spent(self, runs: u64, started: Instant) -> bool {
         match self {
             Self::Runs(max) => runs >= max,
-            Self::Time(longest) => {
-                runs.is_multiple_of(RUNS_PER_CLOCK_READ) && started.elapsed() >= longest
+            Self::Time(limit) => {
+                runs.is_multiple_of(RUNS_PER_CLOCK_READ) && started.elapsed() >= limit
             }
         }
     }

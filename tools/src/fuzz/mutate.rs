@@ -7,7 +7,7 @@ use fastrand::Rng;
 const MAX_INPUT_LEN: usize = 64 << 10;
 
 /// Maximum number of mutations per input.
-const MAX_CHANGES: usize = 6;
+const MAX_MUTATIONS: usize = 6;
 
 /// Maximum number of bytes that one mutation inserts, copies or removes.
 const MAX_RUN_LEN: usize = 64;
@@ -41,7 +41,7 @@ pub fn input(rng: &mut Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
     if rng.u8(..) < 16 {
         splice(rng, &mut input, corpus);
     }
-    for _ in 0..rng.usize(1..=MAX_CHANGES) {
+    for _ in 0..rng.usize(1..=MAX_MUTATIONS) {
         change(rng, &mut input);
     }
     input.truncate(MAX_INPUT_LEN);
@@ -71,8 +71,8 @@ fn change(rng: &mut Rng, input: &mut Vec<u8>) {
         6 => drop(input.drain(at..at + run)),
         7 => {
             let copied = input[at..at + run].to_vec();
-            let into = rng.usize(..=input.len());
-            input.splice(into..into, copied);
+            let position = rng.usize(..=input.len());
+            input.splice(position..position, copied);
         }
         _ => input[at..at + run].fill(rng.u8(..)),
     }

@@ -23,9 +23,9 @@ pub struct Files {
 
 /// The expiry of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Until {
-    Later,
-    LongAgo,
+pub enum Expiry {
+    Future,
+    Past,
 }
 
 impl CertificateAuthority {
@@ -45,10 +45,10 @@ impl CertificateAuthority {
 
     /// Issues the certificate files of a broker.
     pub fn broker(&self, name: PeerName) -> Files {
-        self.issue(&[name], Until::Later)
+        self.issue(&[name], Expiry::Future)
     }
 
-    pub fn issue(&self, names: &[PeerName], until: Until) -> Files {
+    pub fn issue(&self, names: &[PeerName], until: Expiry) -> Files {
         let mut sans: Vec<String> = names.iter().map(PeerName::to_string).collect();
         sans.push("localhost".to_owned());
         let mut params = CertificateParams::new(sans).unwrap();
@@ -56,7 +56,7 @@ impl CertificateAuthority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        if until == Until::LongAgo {
+        if until == Expiry::Past {
             params.not_before = date_time_ymd(2001, 1, 1);
             params.not_after = date_time_ymd(2002, 1, 1);
         }

@@ -144,7 +144,7 @@ impl Kafka {
             PRODUCE,
             produce_request(-1, topic, [(partition, Some(batch))]),
         );
-        let stored = only(response);
+        let stored = single_result(response);
         assert_eq!(stored.error_code, 0, "{:?}", stored.error_message);
         stored.base_offset
     }
@@ -178,7 +178,7 @@ pub fn fetched(response: Response) -> FetchResponse {
 }
 
 /// The result for the only partition of a Produce request.
-pub fn only(response: Response) -> PartitionProduceResponse {
+pub fn single_result(response: Response) -> PartitionProduceResponse {
     let mut response = produced(response);
     assert_eq!(response.responses.len(), 1);
     let mut topic = response.responses.remove(0);
@@ -270,13 +270,13 @@ pub fn keyed(records: &[(Option<&str>, Option<&str>)], spec: &BatchSpec) -> Byte
     };
     let mut builder = BatchBuilder::new();
     for (at, (key, value)) in (0..).zip(records) {
-        let none: [Header<'_>; 0] = [];
+        let no_headers: [Header<'_>; 0] = [];
         let timestamp = Timestamp(base_time() + at);
         builder
             .append(
                 key.map(str::as_bytes),
                 value.map(str::as_bytes),
-                none,
+                no_headers,
                 timestamp,
             )
             .unwrap();
@@ -289,8 +289,9 @@ pub fn keyed(records: &[(Option<&str>, Option<&str>)], spec: &BatchSpec) -> Byte
 
 /// Validates the batches in a response and returns the offsets and values of their records.
 pub fn records(data: &PartitionData) -> Vec<(u64, String)> {
-    let all = with_keys(data).into_iter();
-    all.map(|(offset, _, value)| (offset, value.unwrap()))
+    let keyed_records = with_keys(data).into_iter();
+    keyed_records
+        .map(|(offset, _, value)| (offset, value.unwrap()))
         .collect()
 }
 

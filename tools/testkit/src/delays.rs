@@ -79,11 +79,16 @@ pub fn visible(kafka: &mut Kafka, from: u64, count: usize) -> Vec<String> {
     eventually("the records", || {
         loop {
             let next = from + values.len() as u64;
-            let more = records(&read(kafka, TOPIC, next.cast_signed(), UNCOMMITTED));
-            if more.is_empty() {
+            let next_records = records(&read(kafka, TOPIC, next.cast_signed(), UNCOMMITTED));
+            if next_records.is_empty() {
                 break values.len() >= count;
             }
-            values.extend(more.into_iter().filter(|it| it.0 >= next).map(|it| it.1));
+            values.extend(
+                next_records
+                    .into_iter()
+                    .filter(|it| it.0 >= next)
+                    .map(|it| it.1),
+            );
         }
     });
     values

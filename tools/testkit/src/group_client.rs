@@ -24,7 +24,7 @@ pub struct Kafka {
     stream: TcpStream,
     correlation_id: i32,
     /// The correlation id of the last response.
-    answered: i32,
+    last_response_id: i32,
 }
 
 /// The error for a closed connection.
@@ -43,7 +43,7 @@ impl Kafka {
         Ok(Self {
             stream,
             correlation_id: 0,
-            answered: 0,
+            last_response_id: 0,
         })
     }
 
@@ -84,8 +84,11 @@ impl Kafka {
             .read_exact(&mut frame)
             .map_err(|_| Disconnected)?;
         let (correlation_id, response) = decode_response(api, version, frame.into()).unwrap();
-        self.answered += 1;
-        assert_eq!(correlation_id, self.answered, "answers come in order");
+        self.last_response_id += 1;
+        assert_eq!(
+            correlation_id, self.last_response_id,
+            "answers come in order"
+        );
         Ok(response)
     }
 
@@ -264,7 +267,7 @@ impl Kafka {
     }
 
     /// Reports the client software name in an ApiVersions request.
-    pub fn introduce(&mut self, software: &str) {
+    pub fn send_software_name(&mut self, software: &str) {
         let request = ApiVersionsRequest {
             client_software_name: software.to_owned(),
             client_software_version: "4.0.0".to_owned(),

@@ -31,10 +31,10 @@ impl<T> Outcome for Option<T> {
     }
 }
 
-/// Repeats `attempt` until it succeeds, and returns its value. Panics with `what` after two minutes.
+/// Repeats `attempt` until it succeeds, and returns its value. Panics with `description` after two minutes.
 #[track_caller]
-pub fn eventually<O: Outcome>(what: &str, attempt: impl FnMut() -> O) -> O::Value {
-    eventually_within(TIMEOUT, what, attempt)
+pub fn eventually<O: Outcome>(description: &str, attempt: impl FnMut() -> O) -> O::Value {
+    eventually_within(TIMEOUT, description, attempt)
 }
 
 /// Like [`eventually`], with another timeout. Use it if a timer of the broker, such as a session
@@ -42,7 +42,7 @@ pub fn eventually<O: Outcome>(what: &str, attempt: impl FnMut() -> O) -> O::Valu
 #[track_caller]
 pub fn eventually_within<O: Outcome>(
     timeout: Duration,
-    what: &str,
+    description: &str,
     mut attempt: impl FnMut() -> O,
 ) -> O::Value {
     let deadline = Instant::now() + timeout;
@@ -53,7 +53,7 @@ pub fn eventually_within<O: Outcome>(
         }
         assert!(
             Instant::now() < deadline,
-            "timed out after {timeout:?} waiting for: {what}"
+            "timed out after {timeout:?} waiting for: {description}"
         );
         // An expensive attempt is followed by a longer pause, which leaves CPU time to the brokers.
         std::thread::sleep(started_at.elapsed().clamp(MIN_PAUSE, MAX_PAUSE));

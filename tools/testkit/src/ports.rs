@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The port is below Linux's ephemeral range, so no other test's connection can take it before the
 /// broker binds it, or while the broker restarts.
 pub fn free_port() -> u16 {
-    const FIRST: u32 = 10_000;
-    const COUNT: u32 = 22_000;
+    const FIRST_PORT: u32 = 10_000;
+    const PORT_COUNT: u32 = 22_000;
     static TRIED: AtomicU32 = AtomicU32::new(0);
     // Concurrent test programs start far apart.
-    let start = std::process::id() % COUNT * 1_009;
-    (0..COUNT)
-        .map(|_| FIRST + (start + TRIED.fetch_add(1, Ordering::Relaxed)) % COUNT)
+    let start = std::process::id() % PORT_COUNT * 1_009;
+    (0..PORT_COUNT)
+        .map(|_| FIRST_PORT + (start + TRIED.fetch_add(1, Ordering::Relaxed)) % PORT_COUNT)
         .map(|port| u16::try_from(port).unwrap())
         .find(|&port| {
             let address = (Ipv4Addr::UNSPECIFIED, port);
@@ -44,8 +44,8 @@ pub fn has_ipv6() -> bool {
         "cannot bind [::1]: {error}"
     );
     eprintln!("SKIPPED ipv6: {error}");
-    if let Some(skips) = std::env::var_os("MILLRACE_SKIPS") {
-        std::fs::write(Path::new(&skips).join("ipv6"), error.to_string()).unwrap();
+    if let Some(skip_log) = std::env::var_os("MILLRACE_SKIPS") {
+        std::fs::write(Path::new(&skip_log).join("ipv6"), error.to_string()).unwrap();
     }
     false
 }

@@ -218,11 +218,13 @@ impl BrokerProcess {
     }
 
     #[track_caller]
-    fn wait_for_output<T>(&mut self, what: &str, find: impl Fn(&Self) -> Option<T>) -> T {
-        eventually(what, || {
+    fn wait_for_output<T>(&mut self, description: &str, find: impl Fn(&Self) -> Option<T>) -> T {
+        eventually(description, || {
             // The status is read first, so that the output of a process that has exited is complete.
             match (self.exit_status(), find(self)) {
-                (Some(status), None) => panic!("the broker ended with {status} before: {what}"),
+                (Some(status), None) => {
+                    panic!("the broker ended with {status} before: {description}")
+                }
                 (_, found) => found,
             }
         })

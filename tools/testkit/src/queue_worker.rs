@@ -20,7 +20,7 @@ pub const DEAD_LETTERS: [(&str, &str); 2] = [
     ("errors.deadletterqueue.topic.name", "dlq.t"),
     ("errors.deadletterqueue.copy.record.enable", "true"),
 ];
-pub const ACCEPTS_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+pub const ACCEPTS_DEAD_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 
 macro_rules! call {
     ($kafka:expr, $version:expr, $api:ident, $request:expr) => {
@@ -102,14 +102,14 @@ impl Worker {
         };
         check(response.error_code)?;
         let mut partitions = response.responses.into_iter().flat_map(|it| it.partitions);
-        let found = partitions.next().unwrap_or_default();
-        check(found.error_code)?;
+        let partition = partitions.next().unwrap_or_default();
+        check(partition.error_code)?;
         let data = PartitionData {
-            records: found.records,
+            records: partition.records,
             ..Default::default()
         };
         self.values = records(&data).into_iter().collect();
-        let ranges = found.acquired_records.iter();
+        let ranges = partition.acquired_records.iter();
         let acquired: Acquired = ranges
             .map(|it| (it.first_offset..it.last_offset + 1, it.delivery_count))
             .collect();
@@ -222,7 +222,7 @@ pub fn create_group(kafka: &mut Kafka, group: &str, settings: &[(&str, &str)]) {
 
 /// Gives the group `g` the dead-letter topic `dlq.t`, and then deletes that topic.
 pub fn configure_missing_dead_letter_topic(kafka: &mut Kafka) {
-    create_topic(kafka, "dlq.t", &[], &[ACCEPTS_LETTERS]);
+    create_topic(kafka, "dlq.t", &[], &[ACCEPTS_DEAD_LETTERS]);
     configure(kafka, "g", &DEAD_LETTERS);
     let request = DeleteTopicsRequest {
         topic_names: vec!["dlq.t".into()],
@@ -241,8 +241,8 @@ pub fn progress(kafka: &mut Kafka) -> (i64, i64) {
     let request = DescribeShareGroupOffsetsRequest { groups };
     eventually("the progress", || {
         let response = call!(kafka, 1, DescribeShareGroupOffsets, request.clone());
-        let found = &response.groups[0].topics.first()?.partitions[0];
-        (found.error_code == 0).then_some((found.start_offset, found.lag))
+        let partition = &response.groups[0].topics.first()?.partitions[0];
+        (partition.error_code == 0).then_some((partition.start_offset, partition.lag))
     })
 }
 

@@ -32,8 +32,8 @@ pub fn play(crate_dir: &str, name: &str, mut machine: impl Scripted) {
         std::fs::write(&path, &trace).unwrap();
     }
     let expected = std::fs::read_to_string(&path).unwrap();
-    for (at, (found, declared)) in trace.lines().zip(expected.lines()).enumerate() {
-        assert_eq!(found, declared, "{name}, line {}", at + 1);
+    for (at, (actual, declared)) in trace.lines().zip(expected.lines()).enumerate() {
+        assert_eq!(actual, declared, "{name}, line {}", at + 1);
     }
     assert_eq!(trace.lines().count(), expected.lines().count(), "{name}");
 }

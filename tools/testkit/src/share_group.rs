@@ -22,14 +22,14 @@ pub fn describe(group: &str) -> ShareGroupDescribeRequest {
 
 /// Describes the offset of a topic's first partition, or all offsets.
 pub fn offsets(group: &str, topic: Option<&str>) -> DescribeShareGroupOffsetsRequest {
-    let named = |topic: &str| DescribeShareGroupOffsetsRequestTopic {
+    let request_topic = |topic: &str| DescribeShareGroupOffsetsRequestTopic {
         topic_name: topic.to_owned(),
         partitions: vec![0],
     };
     DescribeShareGroupOffsetsRequest {
         groups: vec![DescribeShareGroupOffsetsRequestGroup {
             group_id: group.to_owned(),
-            topics: topic.map(|topic| vec![named(topic)]),
+            topics: topic.map(|topic| vec![request_topic(topic)]),
         }],
     }
 }

@@ -12,7 +12,8 @@ use millrace_model::{
 };
 
 use crate::client::{
-    FETCH, Kafka, base_time, batches, fetch_request, fetched, only, produce_request, records,
+    FETCH, Kafka, base_time, batches, fetch_request, fetched, produce_request, records,
+    single_result,
 };
 
 /// Isolation levels of readers.
@@ -114,9 +115,9 @@ impl Producer {
         let mut builder = BatchBuilder::new();
         builder.set_in_transaction(true);
         for (at, value) in (0..).zip(values) {
-            let none: [Header<'_>; 0] = [];
+            let no_headers: [Header<'_>; 0] = [];
             let timestamp = Timestamp(base_time() + at);
-            let appended = builder.append(None, Some(value.as_bytes()), none, timestamp);
+            let appended = builder.append(None, Some(value.as_bytes()), no_headers, timestamp);
             appended.unwrap();
         }
         let spec = BatchSpec {
@@ -152,7 +153,7 @@ impl Producer {
     pub fn send(&self, kafka: &mut Kafka, version: i16, topic: &str, batch: Bytes) -> ErrorCode {
         let mut request = produce_request(-1, topic, [(0, Some(batch))]);
         request.transactional_id = Some(self.id.clone());
-        ErrorCode::from_i16(only(kafka.call(version, request)).error_code)
+        ErrorCode::from_i16(single_result(kafka.call(version, request)).error_code)
     }
 
     pub fn end(&mut self, kafka: &mut Kafka, committed: bool) -> ErrorCode {
@@ -201,11 +202,11 @@ pub fn init(
 }
 
 /// The values that a consumer returns, without markers and filtered by isolation level.
-pub fn seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Vec<String> {
+pub fn visible_values(kafka: &mut Kafka, topic: &str, isolation: i8) -> Vec<String> {
     try_seen(kafka, topic, isolation).unwrap()
 }
 
-/// Like [`seen`], but returns the error code of a failed fetch.
+/// Like [`visible_values`], but returns the error code of a failed fetch.
 pub fn try_seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Result<Vec<String>, ErrorCode> {
     let (mut values, mut offset) = (Vec::new(), 0);
     loop {
@@ -214,12 +215,12 @@ pub fn try_seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Result<Vec<Str
             return Err(ErrorCode::from_i16(data.error_code));
         }
         let aborted = data.aborted_transactions.clone().unwrap_or_default();
-        let all = batches(&data);
-        if all.is_empty() {
+        let all_batches = batches(&data);
+        if all_batches.is_empty() {
             return Ok(values);
         }
         let mut ended: Vec<i64> = Vec::new();
-        for batch in &all {
+        for batch in &all_batches {
             let checked = RecordBatch::check(batch).unwrap();
             let header = checked.header();
             let producer = header.producer_id.0;
@@ -238,11 +239,11 @@ pub fn try_seen(kafka: &mut Kafka, topic: &str, isolation: i8) -> Result<Vec<Str
             if header.attributes.is_transactional() && isolation == COMMITTED && is_aborted {
                 continue;
             }
-            let one = millrace_kafka::PartitionData {
+            let single_batch = millrace_kafka::PartitionData {
                 records: batch.clone().into(),
                 ..Default::default()
             };
-            values.extend(records(&one).into_iter().map(|(_, value)| value));
+            values.extend(records(&single_batch).into_iter().map(|(_, value)| value));
         }
     }
 }

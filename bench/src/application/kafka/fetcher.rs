@@ -10,7 +10,7 @@ use millrace_model::{Decompressor, ErrorCode, RecordBatch};
 use tokio::task::JoinSet;
 
 use crate::application::ledger::{Member, State};
-use crate::kafka::{BACKOFF, Cluster, KafkaError, MAX_WAIT_MS, accepted, batches};
+use crate::kafka::{BACKOFF, Cluster, KafkaError, MAX_WAIT_MS, batches, check_error_code};
 use crate::options::StartFrom;
 use crate::transport::BATCH_LIMIT;
 
@@ -114,11 +114,11 @@ impl Fetcher {
         loop {
             self.member
                 .ledger
-                .until(|state| state != State::Paused)
+                .wait_until(|state| state != State::Paused)
                 .await;
             let epoch = request.session_epoch;
             let response = connection.call(request).await?;
-            accepted(ApiKey::Fetch, response.error_code, None)?;
+            check_error_code(ApiKey::Fetch, response.error_code, None)?;
             let mut changed = Vec::new();
             for data in response
                 .responses
@@ -146,7 +146,7 @@ impl Fetcher {
     /// Builds a request that opens a session.
     fn request(&self, partitions: &[i32]) -> FetchRequest {
         let plan = &self.member.ledger.plan;
-        let wanted = partitions.iter().map(|partition| FetchPartition {
+        let fetch_partitions = partitions.iter().map(|partition| FetchPartition {
             partition: *partition,
             fetch_offset: self.positions[partition]
                 .load(Ordering::Relaxed)
@@ -156,7 +156,7 @@ impl Fetcher {
         });
         let topic = FetchTopic {
             topic: self.topic().to_owned(),
-            partitions: wanted.collect(),
+            partitions: fetch_partitions.collect(),
             ..Default::default()
         };
         FetchRequest {
@@ -176,7 +176,7 @@ impl Fetcher {
     }
 
     fn consume(&self, data: PartitionData, scratch: &mut Decompressor) -> Result<(), KafkaError> {
-        accepted(ApiKey::Fetch, data.error_code, None)?;
+        check_error_code(ApiKey::Fetch, data.error_code, None)?;
         let position = self
             .positions
             .get(&data.partition_index)

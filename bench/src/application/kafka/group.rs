@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::fetcher::{Fetchers, Positions};
 use crate::application::ledger::Member;
 use crate::application::plan::TopicPlan;
-use crate::kafka::{Cluster, Coordinator, KafkaError, Subject};
+use crate::kafka::{Cluster, Coordinator, CoordinatorKey, KafkaError};
 
 /// The session and rebalance timeout. A join must complete within the request timeout.
 const TIMEOUT_MS: i32 = 30_000;
@@ -36,7 +36,7 @@ pub(in crate::application) async fn consume(
     let mut session = Session {
         member,
         topic: plan.topic(group),
-        coordinator: Coordinator::new(cluster, Subject::Group(plan.name(group))),
+        coordinator: Coordinator::new(cluster, CoordinatorKey::Group(plan.name(group))),
         group_id: plan.name(group),
         member_id: String::new(),
         generation: -1,
@@ -193,10 +193,10 @@ impl Session<'_> {
         let positions = topics
             .iter()
             .flat_map(|topic| &topic.partitions)
-            .map(|found| {
-                let start = self.topic.starts.get(found.partition_index as usize)?;
-                let offset = u64::try_from(found.committed_offset).unwrap_or(*start);
-                Some((found.partition_index, AtomicU64::new(offset)))
+            .map(|committed| {
+                let start = self.topic.starts.get(committed.partition_index as usize)?;
+                let offset = u64::try_from(committed.committed_offset).unwrap_or(*start);
+                Some((committed.partition_index, AtomicU64::new(offset)))
             });
         positions
             .collect::<Option<_>>()
@@ -269,10 +269,10 @@ impl Session<'_> {
             member_id: self.member_id.clone(),
             members: Vec::new(),
         };
-        let left = self
+        let result = self
             .coordinator
             .call(request, |response| response.error_code)
             .await;
-        left.map(drop).or_else(|error| self.recover(error))
+        result.map(drop).or_else(|error| self.recover(error))
     }
 }

@@ -9,7 +9,7 @@ use millrace_kafka::{
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 
 use crate::application::Plan;
-use crate::kafka::{Cluster, Coordinator, KafkaError, Subject};
+use crate::kafka::{Cluster, Coordinator, CoordinatorKey, KafkaError};
 
 /// Kafka's `transaction.timeout.ms`. It is added to the length of a transaction.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +26,8 @@ pub(super) async fn register(
     let id = plan.transaction.map(|_| plan.name(producer));
     let mut coordinator = Coordinator::new(
         cluster,
-        id.clone().map_or(Subject::ProducerId, Subject::Transaction),
+        id.clone()
+            .map_or(CoordinatorKey::ProducerId, CoordinatorKey::Transaction),
     );
     let length = plan.transaction.unwrap_or_default();
     let request = InitProducerIdRequest {

@@ -140,7 +140,7 @@ impl Producer {
             tokio::select! {
                 biased;
                 Some(event) = self.events.recv() => self.handle(event)?,
-                slept = timer.sleep(wake.saturating_sub(self.ledger.now())) => slept?,
+                result = timer.sleep(wake.saturating_sub(self.ledger.now())) => result?,
             }
         }
     }
@@ -161,15 +161,15 @@ impl Producer {
     }
 
     async fn fill(&mut self, source: &mut Source, now: Duration) -> Result<(), BenchError> {
-        let (timestamp, slack, mut taken) = (payload::now(), self.slack(), 0);
-        while taken < RECORDS_PER_TURN
+        let (timestamp, slack, mut appended) = (payload::now(), self.slack(), 0);
+        while appended < RECORDS_PER_TURN
             && self.batches.has_room()
             && let Some(mut record) = source.take(now)
         {
             // The slack is part of the linger time.
             record.send_delay = record.send_delay.saturating_sub(slack);
             self.batches.append(&record, timestamp)?;
-            taken += 1;
+            appended += 1;
         }
         if let Some(transactions) = &mut self.transactions {
             transactions

@@ -56,7 +56,7 @@ pub enum Task {
     /// Write the manual pages.
     Manual {
         /// The output directory.
-        into: PathBuf,
+        output_dir: PathBuf,
     },
     /// Print the salted form of the SCRAM password on standard input. The command is hidden: it
     /// serves `kafka-configs` in the Kafka-compatible image.
@@ -117,7 +117,7 @@ impl Invocation {
     pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let matches = command()
             .try_get_matches_from(arguments)
-            .map_err(with_our_hint)?;
+            .map_err(with_setting_hint)?;
         let (task, matches) = match matches.subcommand() {
             Some(("dev", inner)) => (Task::Dev(dev_options(inner)), inner),
             Some(("config", inner)) => (Task::Config, inner),
@@ -141,11 +141,11 @@ impl Invocation {
                 (Task::Completions(shell), inner)
             }
             Some(("man", inner)) => {
-                let into = inner
+                let output_dir = inner
                     .get_one("into")
                     .cloned()
                     .expect("clap requires this argument");
-                (Task::Manual { into }, inner)
+                (Task::Manual { output_dir }, inner)
             }
             Some(("salt-password", inner)) => (salt_password_task(inner), inner),
             Some(("version", inner)) => (Task::Version, inner),
@@ -185,13 +185,13 @@ impl Invocation {
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Effective, ConfigError> {
         let environment: Vec<_> = environment.into_iter().collect();
-        let named = environment
+        let from_environment = environment
             .iter()
             .find(|(name, _)| name == "MILLRACE_CONFIG");
-        let named = named.filter(|(_, path)| !path.is_empty());
-        let named = named.map(|(_, path)| PathBuf::from(path));
+        let from_environment = from_environment.filter(|(_, path)| !path.is_empty());
+        let from_environment = from_environment.map(|(_, path)| PathBuf::from(path));
         let mut layers = Layers::default();
-        if let Some(path) = self.file.as_ref().or(named.as_ref()) {
+        if let Some(path) = self.file.as_ref().or(from_environment.as_ref()) {
             layers = layers.file(path)?;
         }
         layers = layers.environment(environment);
@@ -200,7 +200,7 @@ impl Invocation {
             self.task,
             Task::Health | Task::Tune { .. } | Task::TuneFiles { .. }
         ) {
-            layers = layers.checking_certificates();
+            layers = layers.with_certificate_checks();
         }
         for (key, text) in &self.flags {
             layers = layers.flag(key, text)?;
@@ -222,7 +222,7 @@ pub fn completions(shell: Shell) -> Vec<u8> {
 ///
 /// # Errors
 /// A page cannot be written.
-pub fn write_manual(into: &Path) -> io::Result<()> {
+pub fn write_manual(output_dir: &Path) -> io::Result<()> {
     let mut command = command()
         .override_usage("millrace [COMMAND] [--SETTING VALUE]...")
         .disable_help_subcommand(true)
@@ -234,30 +234,32 @@ pub fn write_manual(into: &Path) -> io::Result<()> {
         arg.hide(hidden)
     };
     let command = command.mut_subcommands(|inner| inner.mut_args(on_first_page));
-    clap_mangen::generate_to(command, into)?;
-    std::fs::write(into.join("millrace.toml.5"), config::manual())
+    clap_mangen::generate_to(command, output_dir)?;
+    std::fs::write(output_dir.join("millrace.toml.5"), config::manual())
 }
 
 fn flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
-    let given = |name: &'static str| {
+    let flag_value = |name: &'static str| {
         matches
             .get_one::<String>(name)
             .map(|text| (name, text.clone()))
     };
     let keys = KEYS.iter().map(|key| key.name);
-    keys.chain(names_of_kafka()).filter_map(given).collect()
+    keys.chain(names_of_kafka())
+        .filter_map(flag_value)
+        .collect()
 }
 
 /// Returns the names of implemented Kafka settings that are not configuration keys.
 fn names_of_kafka() -> impl Iterator<Item = &'static str> {
-    let supported = catalogue::brokers().filter(|setting| setting.without_effect().is_none());
+    let supported = catalogue::brokers().filter(|setting| setting.no_effect_reason().is_none());
     let names = supported.map(|setting| setting.row.name);
     names.filter(|name| KEYS.iter().all(|key| key.name != *name))
 }
 
 /// Replaces clap's suggestion for an unknown flag. Clap compares only spelling and may suggest an
 /// unrelated setting.
-fn with_our_hint(mut error: clap::Error) -> clap::Error {
+fn with_setting_hint(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(written)) = error.get(ContextKind::InvalidArg) else {
         return error;
     };
@@ -266,7 +268,7 @@ fn with_our_hint(mut error: clap::Error) -> clap::Error {
     }
     let flag = written.trim_start_matches('-');
     let name = flag.split('=').next().unwrap_or_default().replace('-', ".");
-    if let Some(reason) = catalogue::broker(&name).and_then(|setting| setting.without_effect()) {
+    if let Some(reason) = catalogue::broker(&name).and_then(|setting| setting.no_effect_reason()) {
         let text =
             format!("{name} is a Kafka setting that has no effect here ({reason}); leave it out\n");
         return clap::Error::raw(ErrorKind::UnknownArgument, text);
@@ -438,7 +440,7 @@ fn completions_command() -> Command {
 
 /// The hidden `man` subcommand, for packagers.
 fn manual() -> Command {
-    let into = Arg::new("into")
+    let output_dir = Arg::new("into")
         .value_name("DIRECTORY")
         .help("The output directory")
         .value_parser(clap::value_parser!(PathBuf))
@@ -446,7 +448,7 @@ fn manual() -> Command {
     Command::new("man")
         .about("Write the manual pages into a directory")
         .hide(true)
-        .arg(into)
+        .arg(output_dir)
 }
 
 fn check() -> Command {
@@ -608,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_named_by_a_flag_wins_over_the_one_in_the_environment() {
+    fn the_config_flag_overrides_the_environment() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("millrace.toml");
         std::fs::write(&path, "num.partitions = 5\nhttp = \"none\"\n").unwrap();

@@ -76,7 +76,7 @@ pub struct DataDir {
     path: PathBuf,
     meta: Meta,
     last_shutdown: LastShutdown,
-    clean_from: Option<BrokerEpoch>,
+    previous_broker_epoch: Option<BrokerEpoch>,
     directories: Arc<DirectorySet>,
     /// Closing a file releases its lock.
     _locks: Vec<File>,
@@ -128,13 +128,13 @@ impl DataDir {
             Some(_) => LastShutdown::Unclean,
         };
         let mut meta = next_start(stored, node, cluster)?;
-        let directories = match Discovery::of(path, &meta, settings)? {
+        let directories = match Discovery::discover(path, &meta, settings)? {
             Some(discovery) => discovery.open(&mut meta, &mut locks)?,
             None => DirectorySet::single(path),
         };
         let may_have_logs =
             |it: &Arc<DirectoryState>| it.failure().is_some() || has_logs(it.path());
-        let clean_from =
+        let previous_broker_epoch =
             match directories.all().iter().any(may_have_logs) && !directories.is_rebuilt() {
                 true => read_clean(&clean)?,
                 false => Some(NO_LOGS),
@@ -147,13 +147,13 @@ impl DataDir {
             }
             _ => sync_directory(path)?,
         }
-        let (shown, epoch) = (path.display(), meta.epoch);
-        millrace_log::info!(path = %shown, epoch, ?last_shutdown, "data directory");
+        let (display_path, epoch) = (path.display(), meta.epoch);
+        millrace_log::info!(path = %display_path, epoch, ?last_shutdown, "data directory");
         Ok(Self {
             path: path.to_owned(),
             meta,
             last_shutdown,
-            clean_from,
+            previous_broker_epoch,
             directories: Arc::new(directories),
             _locks: locks,
         })
@@ -221,8 +221,8 @@ impl DataDir {
     /// Returns the broker epoch of the previous run, if it had one and shut down cleanly. Returns
     /// [`NO_LOGS`] if the directory contains no logs.
     #[must_use]
-    pub fn clean_from(&self) -> Option<BrokerEpoch> {
-        self.clean_from
+    pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
+        self.previous_broker_epoch
     }
 
     /// Returns the cluster ID: the configured one, or the one generated when the directory was

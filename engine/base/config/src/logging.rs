@@ -35,19 +35,19 @@ const LIBRARIES: &str = "\
     transactions wire";
 
 struct Log {
-    exchange: Box<dyn Fn(EnvFilter) -> bool + Send + Sync>,
+    reload: Box<dyn Fn(EnvFilter) -> bool + Send + Sync>,
     levels: Mutex<Levels>,
 }
 
 struct Levels {
     configured: LogLevel,
     /// Levels set at run time, by module or [`ROOT_LOGGER`].
-    own: BTreeMap<String, &'static str>,
+    overrides: BTreeMap<String, &'static str>,
 }
 
 impl Levels {
     fn effective(&self) -> LogLevel {
-        self.configured.with_levels(&self.own)
+        self.configured.with_levels(&self.overrides)
     }
 }
 
@@ -58,7 +58,7 @@ impl Log {
     }
 
     fn exchange(&self, levels: &Levels) {
-        let is_exchanged = (self.exchange)(levels.effective().filter());
+        let is_exchanged = (self.reload)(levels.effective().filter());
         assert!(is_exchanged, "the subscriber lives as long as the process");
     }
 }
@@ -74,7 +74,7 @@ pub fn start(effective: &Effective) {
         // Internal errors also go to standard error, and printing them panics if it is closed.
         .log_internal_errors(false)
         .with_writer(std::io::stderr);
-    let exchange: Box<dyn Fn(EnvFilter) -> bool + Send + Sync> = match effective.config.log_format {
+    let reload: Box<dyn Fn(EnvFilter) -> bool + Send + Sync> = match effective.config.log_format {
         LogFormat::Text => {
             let builder = builder
                 .with_ansi(std::io::stderr().is_terminal())
@@ -90,9 +90,12 @@ pub fn start(effective: &Effective) {
             Box::new(move |filter| handle.reload(filter).is_ok())
         }
     };
-    let own = BTreeMap::new();
-    let levels = Mutex::new(Levels { configured, own });
-    let is_first = LOG.set(Log { exchange, levels }).is_ok();
+    let overrides = BTreeMap::new();
+    let levels = Mutex::new(Levels {
+        configured,
+        overrides,
+    });
+    let is_first = LOG.set(Log { reload, levels }).is_ok();
     assert!(is_first, "only one subscriber can be installed");
 }
 
@@ -117,7 +120,7 @@ pub fn configure(effective: &Effective) {
     let configured = level(effective);
     if levels.configured != configured {
         levels.configured = configured;
-        levels.own.clear();
+        levels.overrides.clear();
         log.exchange(&levels);
     }
 }
@@ -125,7 +128,7 @@ pub fn configure(effective: &Effective) {
 /// Disables logging because the process is exiting.
 pub fn end() {
     if let Some(log) = LOG.get() {
-        (log.exchange)(EnvFilter::new("off"));
+        (log.reload)(EnvFilter::new("off"));
     }
 }
 
@@ -144,7 +147,7 @@ fn level(effective: &Effective) -> LogLevel {
 pub enum LoggerError {
     /// The broker is embedded in a program that has its own logging.
     #[error("the broker does not control this process's logging")]
-    NotOurs,
+    NotInstalled,
     /// No module of the broker has this name.
     #[error(
         "there is no logger `{0}`: loggers are named after the modules in the log, with dots, such as millrace_engine.kafka"
@@ -172,7 +175,7 @@ pub fn loggers() -> Vec<(String, String)> {
     let levels = log.levels();
     let in_force = levels.effective();
     let mut names: Vec<String> = known_loggers().collect();
-    names.extend(levels.own.keys().cloned());
+    names.extend(levels.overrides.keys().cloned());
     names.sort_unstable();
     names.dedup();
     let with_level = |name: String| {
@@ -195,7 +198,7 @@ fn known_loggers() -> impl Iterator<Item = String> {
 /// # Errors
 /// The error of the first invalid change.
 pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Result<(), LoggerError> {
-    let log = LOG.get().ok_or(LoggerError::NotOurs)?;
+    let log = LOG.get().ok_or(LoggerError::NotInstalled)?;
     let validated = changes
         .iter()
         .map(|(logger, level)| validate_change(logger, *level));
@@ -206,8 +209,8 @@ pub fn change_loggers(changes: &[(&str, Option<&str>)], is_trial: bool) -> Resul
     let mut levels = log.levels();
     for (logger, level) in validated {
         match level {
-            Some(level) => levels.own.insert(logger, level),
-            None => levels.own.remove(&logger),
+            Some(level) => levels.overrides.insert(logger, level),
+            None => levels.overrides.remove(&logger),
         };
     }
     log.exchange(&levels);
@@ -224,7 +227,7 @@ fn validate_change(
         false => &module,
     };
     // Submodules of the listed modules are valid loggers too.
-    let is_inside = |known: &str| {
+    let is_within = |known: &str| {
         let inner = name.strip_prefix(known);
         let has_inner = known != ROOT_LOGGER;
         inner.is_some_and(|inner| inner.is_empty() || has_inner && inner.starts_with("::"))
@@ -232,7 +235,7 @@ fn validate_change(
     let is_plain = name
         .chars()
         .all(|it| it.is_alphanumeric() || "_:".contains(it));
-    if !is_plain || !known_loggers().any(|known| is_inside(&known)) {
+    if !is_plain || !known_loggers().any(|known| is_within(&known)) {
         return Err(LoggerError::Unknown(logger.to_owned()));
     }
     let Some(level) = level else {

@@ -21,7 +21,7 @@ use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 #[proc_macro_attribute]
 pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
     let tokens = Vec::from_iter(function);
-    let keyword = tokens.iter().position(|it| is(it, "async"));
+    let keyword = tokens.iter().position(|it| is_token(it, "async"));
     let parts = keyword.map(|at| (&tokens[..at], &tokens[at + 1..]));
     let Some((
         attributes,
@@ -65,8 +65,8 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
 /// Replaces the elided lifetimes by `'future`, except in the arguments of closure types.
 fn with_lifetime(tokens: &[TokenTree]) -> TokenStream {
     let replace = |(at, token): (usize, &TokenTree)| {
-        let follows = |text| at > 0 && is(&tokens[at - 1], text);
-        let precedes = |text| tokens.get(at + 1).is_some_and(|it| is(it, text));
+        let follows = |text| at > 0 && is_token(&tokens[at - 1], text);
+        let precedes = |text| tokens.get(at + 1).is_some_and(|it| is_token(it, text));
         match token {
             TokenTree::Group(it) if !["Fn", "FnMut", "FnOnce", "fn"].into_iter().any(follows) => {
                 group(
@@ -74,16 +74,16 @@ fn with_lifetime(tokens: &[TokenTree]) -> TokenStream {
                     [with_lifetime(&Vec::from_iter(it.stream()))],
                 )
             }
-            _ if is(token, "&") && !precedes("'") => code("&'future"),
-            _ if is(token, "'") && precedes("_") => code("'future"),
-            _ if is(token, "_") && follows("'") => TokenStream::new(),
+            _ if is_token(token, "&") && !precedes("'") => code("&'future"),
+            _ if is_token(token, "'") && precedes("_") => code("'future"),
+            _ if is_token(token, "_") && follows("'") => TokenStream::new(),
             _ => token.clone().into(),
         }
     };
     tokens.iter().enumerate().map(replace).collect()
 }
 
-fn is(token: &TokenTree, text: &str) -> bool {
+fn is_token(token: &TokenTree, text: &str) -> bool {
     !matches!(token, TokenTree::Group(_)) && token.to_string() == text
 }
 

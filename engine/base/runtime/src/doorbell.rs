@@ -15,13 +15,13 @@ use crate::sync::{AtomicBool, File, Mutex, MutexGuard};
 
 /// A wake-up signal from any thread to one shard.
 ///
-/// The notifier sets `rung` and then checks `naps`; the shard sets `naps` and then checks `rung`.
+/// The notifier sets `rung` and then checks `is_napping`; the shard sets `is_napping` and then checks `rung`.
 /// At least one of them therefore sees the other's store. Only the first notifier of a nap makes a
 /// system call.
 #[derive(Debug)]
 pub(crate) struct Doorbell {
     rung: AtomicBool,
-    naps: AtomicBool,
+    is_napping: AtomicBool,
     event: File,
     /// Wakers that the shard must call on its own thread.
     posted: Mutex<Vec<Waker>>,
@@ -31,7 +31,7 @@ impl Doorbell {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             rung: AtomicBool::new(false),
-            naps: AtomicBool::new(false),
+            is_napping: AtomicBool::new(false),
             event: event(libc::EFD_NONBLOCK)?,
             posted: Mutex::default(),
         })
@@ -52,7 +52,7 @@ impl Doorbell {
     /// Returns whether the caller must [`Doorbell::signal`] the shard.
     fn mark_rung(&self) -> bool {
         self.rung.store(true, Ordering::SeqCst);
-        self.naps.load(Ordering::SeqCst) && self.naps.swap(false, Ordering::SeqCst)
+        self.is_napping.load(Ordering::SeqCst) && self.is_napping.swap(false, Ordering::SeqCst)
     }
 
     /// Ends the shard's nap.
@@ -81,12 +81,12 @@ impl Doorbell {
 
     /// Makes the next ring signal the descriptor. Returns whether the shard may sleep.
     pub(crate) fn begin_nap(&self) -> bool {
-        self.naps.store(true, Ordering::SeqCst);
+        self.is_napping.store(true, Ordering::SeqCst);
         !self.rung.load(Ordering::SeqCst)
     }
 
     pub(crate) fn end_nap(&self) {
-        self.naps.store(false, Ordering::Relaxed);
+        self.is_napping.store(false, Ordering::Relaxed);
     }
 
     /// Calls the wakers that other threads have posted. `buffer` is empty before and after.
@@ -100,7 +100,7 @@ impl Doorbell {
     }
 
     /// Drains [`Doorbell::descriptor`] so that it is no longer readable.
-    pub(crate) fn silence(&self) {
+    pub(crate) fn drain(&self) {
         let _ = (&self.event).read(&mut [0; 8]);
     }
 }
@@ -128,21 +128,23 @@ pub(crate) fn event(flags: libc::c_int) -> io::Result<File> {
 /// shard, where every task's waker does that.
 pub async fn across<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
-    let mut loud: Option<(Waker, Waker)> = None;
+    let mut cached_wakers: Option<(Waker, Waker)> = None;
     poll_fn(|cx| {
-        if !matches!(&loud, Some((of, _)) if of.will_wake(cx.waker())) {
+        if !matches!(&cached_wakers, Some((inner, _)) if inner.will_wake(cx.waker())) {
             let Some(doorbell) = application_doorbell() else {
                 return future.as_mut().poll(cx);
             };
-            let of = cx.waker().clone();
+            let inner = cx.waker().clone();
             let waker = Arc::new(RingingWaker {
                 doorbell,
-                home: this_thread(),
-                of: of.clone(),
+                owner_thread: current_thread_id(),
+                inner: inner.clone(),
             });
-            loud = Some((of, Waker::from(waker)));
+            cached_wakers = Some((inner, Waker::from(waker)));
         }
-        let waker = loud.as_ref().map_or(cx.waker(), |(_, waker)| waker);
+        let waker = cached_wakers
+            .as_ref()
+            .map_or(cx.waker(), |(_, waker)| waker);
         future.as_mut().poll(&mut Context::from_waker(waker))
     })
     .await
@@ -159,15 +161,15 @@ pub(crate) fn post(doorbell: Arc<Doorbell>, waker: Waker) {
 /// A waker that, when called from another thread, also posts itself to its executor's doorbell.
 struct RingingWaker {
     doorbell: Weak<Doorbell>,
-    home: usize,
-    of: Waker,
+    owner_thread: usize,
+    inner: Waker,
 }
 
 impl Wake for RingingWaker {
     fn wake(self: Arc<Self>) {
         // An application's executor may have no driver.
-        self.of.wake_by_ref();
-        if this_thread() != self.home
+        self.inner.wake_by_ref();
+        if current_thread_id() != self.owner_thread
             && let Some(doorbell) = self.doorbell.upgrade()
         {
             post(doorbell, Waker::from(self));
@@ -176,9 +178,9 @@ impl Wake for RingingWaker {
 }
 
 /// Returns a number that is unique among running threads.
-pub(crate) fn this_thread() -> usize {
+pub(crate) fn current_thread_id() -> usize {
     thread_local! {
         static PLACE: Cell<u8> = const { Cell::new(0) };
     }
-    PLACE.with(|place| std::ptr::from_ref(place).addr())
+    PLACE.with(|marker| std::ptr::from_ref(marker).addr())
 }

@@ -29,9 +29,9 @@ impl Drop for Descriptor {
         match existing() {
             // Close asynchronously: the last close of a deleted file frees its space, which takes
             // time.
-            Some(home) => {
-                home.count(|stats| stats.closed += 1);
-                home.close(file);
+            Some(runtime) => {
+                runtime.count(|stats| stats.closed += 1);
+                runtime.close(file);
             }
             None => drop(file),
         }
@@ -52,8 +52,8 @@ impl AsRawFd for Handle {
 
 impl From<OwnedFd> for Handle {
     fn from(file: OwnedFd) -> Self {
-        if let Some(home) = existing() {
-            home.count(|stats| stats.opened += 1);
+        if let Some(runtime) = existing() {
+            runtime.count(|stats| stats.opened += 1);
         }
         Self(Rc::new(Descriptor(ManuallyDrop::new(file))))
     }
@@ -133,7 +133,7 @@ pub fn write<M: AsRef<[u8]> + 'static>(
         at,
     };
     let waiting = Waiting::begin(request, Some(memory));
-    waiting.home().count(|stats| {
+    waiting.runtime().count(|stats| {
         stats.writes += 1;
         stats.write_bytes += u64::from(len);
     });
@@ -152,12 +152,12 @@ pub fn read<M: AsMut<[u8]> + 'static>(
     let len = length(bytes);
     let request = Request::Read {
         file: file.as_raw_fd(),
-        into: bytes.as_mut_ptr(),
+        buffer: bytes.as_mut_ptr(),
         len,
         at,
     };
     let waiting = Waiting::begin(request, Some(memory));
-    waiting.home().count(|stats| {
+    waiting.runtime().count(|stats| {
         stats.reads += 1;
         stats.read_bytes += u64::from(len);
     });
@@ -175,7 +175,7 @@ pub fn sync(file: &Handle) -> impl Future<Output = io::Result<()>> + use<> {
         file,
         Request::Sync {
             file: file.as_raw_fd(),
-            all: false,
+            with_metadata: false,
         },
     )
 }
@@ -186,7 +186,7 @@ pub fn sync_all(file: &Handle) -> impl Future<Output = io::Result<()>> + use<> {
         file,
         Request::Sync {
             file: file.as_raw_fd(),
-            all: true,
+            with_metadata: true,
         },
     )
 }
@@ -203,8 +203,8 @@ pub fn allocate(file: &Handle, len: u64) -> impl Future<Output = io::Result<()>>
 }
 
 fn begin(file: &Handle, request: Request) -> impl Future<Output = io::Result<()>> + use<> {
-    let kept = Box::new(file.clone());
-    let waiting = Waiting::begin(request, Some(kept));
+    let keep_alive = Box::new(file.clone());
+    let waiting = Waiting::begin(request, Some(keep_alive));
     async move { waiting.outcome().await.0.map(drop) }
 }
 

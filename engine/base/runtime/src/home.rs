@@ -17,7 +17,7 @@ use crate::timer::Timers;
 use crate::uring::{self, Ring};
 
 /// A shard's runtime state: its backend, operations, timers and blocking pool.
-pub(crate) struct Home {
+pub(crate) struct ShardRuntime {
     pub(crate) backend: Backend,
     pub(crate) doorbell: Arc<Doorbell>,
     blocking: Pool,
@@ -46,12 +46,12 @@ thread_local! {
 }
 
 /// The runtime state of this thread.
-pub(crate) struct Current(Rc<Home>);
+pub(crate) struct Current(Rc<ShardRuntime>);
 
 #[cfg(feature = "simulated")]
 impl Current {
-    pub(crate) fn new(home: &Rc<Home>) -> Self {
-        Self(Rc::clone(home))
+    pub(crate) fn new(runtime: &Rc<ShardRuntime>) -> Self {
+        Self(Rc::clone(runtime))
     }
 }
 
@@ -62,26 +62,26 @@ impl Drop for Current {
 }
 
 /// Returns this thread's runtime state, creating it on first use in a glommio executor.
-pub(crate) fn current() -> Rc<Home> {
+pub(crate) fn current() -> Rc<ShardRuntime> {
     CURRENT.with_borrow_mut(|current| {
-        if let Some(Current(home)) = current
-            && home.is_of_this_executor()
+        if let Some(Current(runtime)) = current
+            && runtime.belongs_to_current_executor()
         {
-            return Rc::clone(home);
+            return Rc::clone(runtime);
         }
-        let home = Home::new(|doorbell| Ok(Backend::Uring(Ring::new(doorbell)?)));
-        let home = Rc::new(home.expect("the kernel provides an io_uring for each executor"));
-        *current = Some(Current(Rc::clone(&home)));
-        uring::start_driver(&home);
-        home
+        let runtime = ShardRuntime::new(|doorbell| Ok(Backend::Uring(Ring::new(doorbell)?)));
+        let runtime = Rc::new(runtime.expect("the kernel provides an io_uring for each executor"));
+        *current = Some(Current(Rc::clone(&runtime)));
+        uring::start_driver(&runtime);
+        runtime
     })
 }
 
 /// Returns this thread's runtime state, if it has one.
-pub(crate) fn existing() -> Option<Rc<Home>> {
+pub(crate) fn existing() -> Option<Rc<ShardRuntime>> {
     let existing = CURRENT.try_with(|current| {
         let current = current.try_borrow().ok()?;
-        current.as_ref().map(|Current(home)| Rc::clone(home))
+        current.as_ref().map(|Current(runtime)| Rc::clone(runtime))
     });
     existing.ok().flatten()
 }
@@ -91,20 +91,20 @@ pub(crate) fn application_doorbell() -> Option<Weak<Doorbell>> {
     if uring::is_own_executor() {
         return None;
     }
-    let home = existing()?;
-    matches!(home.backend, Backend::Uring(_)).then(|| Arc::downgrade(&home.doorbell))
+    let runtime = existing()?;
+    matches!(runtime.backend, Backend::Uring(_)).then(|| Arc::downgrade(&runtime.doorbell))
 }
 
 /// Signals another shard's doorbell, at the end of [`crate::wake_batch`] if that is running.
 pub(crate) fn signal(doorbell: Arc<Doorbell>) {
-    match existing().as_ref().map(|home| &home.backend) {
+    match existing().as_ref().map(|runtime| &runtime.backend) {
         Some(Backend::Uring(ring)) => ring.signal(doorbell),
         _ => doorbell.signal(),
     }
 }
 
-/// Installs `home` as this thread's runtime state until the guard is dropped.
-pub(crate) fn install(home: &Rc<Home>) -> impl Drop + use<> {
+/// Installs `runtime` as this thread's runtime state until the guard is dropped.
+pub(crate) fn install(runtime: &Rc<ShardRuntime>) -> impl Drop + use<> {
     struct Installed;
     impl Drop for Installed {
         fn drop(&mut self) {
@@ -113,18 +113,18 @@ pub(crate) fn install(home: &Rc<Home>) -> impl Drop + use<> {
             drop(last);
         }
     }
-    CURRENT.set(Some(Current(Rc::clone(home))));
+    CURRENT.set(Some(Current(Rc::clone(runtime))));
     Installed
 }
 
 /// Replaces this thread's runtime state and returns the previous one. Simulated shards take turns
 /// on one thread.
 #[cfg(feature = "simulated")]
-pub(crate) fn exchange(current: Option<Current>) -> Option<Current> {
+pub(crate) fn replace_current(current: Option<Current>) -> Option<Current> {
     CURRENT.replace(current)
 }
 
-impl Home {
+impl ShardRuntime {
     pub(crate) fn new(
         backend: impl FnOnce(&Arc<Doorbell>) -> io::Result<Backend>,
     ) -> io::Result<Self> {
@@ -143,9 +143,9 @@ impl Home {
         })
     }
 
-    fn is_of_this_executor(&self) -> bool {
+    fn belongs_to_current_executor(&self) -> bool {
         match &self.backend {
-            Backend::Uring(ring) => ring.is_of_this_executor(),
+            Backend::Uring(ring) => ring.belongs_to_current_executor(),
             Backend::Portable(_) => true,
             #[cfg(feature = "simulated")]
             Backend::Simulated(_) => true,
@@ -178,7 +178,7 @@ impl Home {
             Backend::Uring(ring) => ring.cancel(key),
             Backend::Portable(epoll) => {
                 if epoll.cancel(descriptor, key) {
-                    let cancelled = self.operations().done(key, -libc::ECANCELED);
+                    let cancelled = self.operations().complete(key, -libc::ECANCELED);
                     drop(cancelled);
                 }
             }
@@ -246,7 +246,7 @@ impl Home {
     }
 
     /// Returns the number of completed turns.
-    pub(crate) fn turns_taken(&self) -> u64 {
+    pub(crate) fn completed_turns(&self) -> u64 {
         self.turn.get()
     }
 
@@ -257,9 +257,9 @@ impl Home {
         if let Backend::Simulated(_) = &self.backend {
             // The turn in progress at that time does not count: tasks that became ready during it
             // have not run.
-            return self.turns_taken() > since + 1;
+            return self.completed_turns() > since + 1;
         }
-        self.turns_taken() != since
+        self.completed_turns() != since
     }
 
     /// Wakes `waker` when the current turn ends.
@@ -285,27 +285,27 @@ impl Home {
     }
 
     /// Wakes the tasks that wait for the operations in `done`, for expired timers and, if
-    /// `turn_is_over`, for the end of the turn. Returns whether any task was woken.
+    /// `is_turn_over`, for the end of the turn. Returns whether any task was woken.
     pub(crate) fn wake(
         &self,
         now: Instant,
-        turn_is_over: bool,
+        is_turn_over: bool,
         done: impl IntoIterator<Item = (usize, i32)>,
     ) -> bool {
         let mut woken = self.woken.take();
         for (key, result) in done {
-            let done = self.operations().done(key, result);
+            let done = self.operations().complete(key, result);
             woken.extend(done.waker);
         }
         self.timers().take_due(now, &mut woken);
-        if turn_is_over {
+        if is_turn_over {
             self.turn.set(self.turn.get() + 1);
             woken.append(&mut self.turns.borrow_mut());
         }
-        let woke = !woken.is_empty();
+        let has_woken = !woken.is_empty();
         woken.drain(..).for_each(Waker::wake);
         self.woken.replace(woken);
-        woke
+        has_woken
     }
 
     /// Shuts down the runtime after waiting for operations that still hold buffers. The remaining
@@ -324,7 +324,7 @@ impl Home {
     }
 }
 
-impl std::fmt::Debug for Home {
+impl std::fmt::Debug for ShardRuntime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Home").finish_non_exhaustive()
     }

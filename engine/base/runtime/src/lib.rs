@@ -24,18 +24,18 @@
 //! - When a shard ends, the runtime waits until all buffers are returned.
 //!
 //! All functions panic outside of a runtime, except [`start`], [`probe`], the future of [`across`],
-//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`place`], [`fault_point`] and
+//! [`now`], [`elapsed`], [`wall`], [`is_over`], [`random`], [`executor_id`], [`fault_point`] and
 //! [`wake_batch`].
 
 mod clock;
 pub mod collections;
 mod detached;
 mod doorbell;
+mod executor_id;
 mod fault_point;
 mod file;
 mod home;
 mod operation;
-mod place;
 mod pool;
 pub mod portable;
 mod random;
@@ -53,10 +53,10 @@ mod yielding;
 pub use clock::{elapsed, is_over, now, wall};
 pub use detached::detached;
 pub use doorbell::across;
+pub use executor_id::{ExecutorId, executor_id};
 pub use fault_point::fault_point;
 pub use file::{Access, Handle, allocate, open, open_directory, read, sync, sync_all, write};
 pub use operation::{Ready, readable, writable};
-pub use place::{ExecutorId, place};
 pub use pool::{BLOCKING_THREADS, FILE_THREADS, blocking, quiesce, reserve_threads};
 pub use random::{random, random_bits};
 pub use start::{Kind, Running, Start, UnavailableReason, kind, probe, run, start};

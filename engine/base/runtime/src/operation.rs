@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
 
-use crate::home::{Home, current};
+use crate::home::{ShardRuntime, current};
 
 /// An I/O request. Its descriptors and pointers stay valid until the operation completes.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub(crate) enum Request {
     },
     Read {
         file: RawFd,
-        into: *mut u8,
+        buffer: *mut u8,
         len: u32,
         at: u64,
     },
@@ -31,10 +31,10 @@ pub(crate) enum Request {
         len: u32,
         at: u64,
     },
-    /// Makes data durable, and with `all` the remaining metadata too.
+    /// Makes data durable, and with `with_metadata` the remaining metadata too.
     Sync {
         file: RawFd,
-        all: bool,
+        with_metadata: bool,
     },
     /// Reserves space without changing a file's length.
     Allocate {
@@ -59,13 +59,15 @@ struct Operation {
     /// The buffer and the file handle, kept alive for the kernel.
     memory: Option<Box<dyn Any>>,
     /// Whether the result is a descriptor that has not been claimed yet.
-    opens: bool,
+    returns_descriptor: bool,
 }
 
 impl Operation {
     /// Returns the descriptor that the operation opened, if the caller never claimed it.
     fn orphan(&self) -> Option<OwnedFd> {
-        let descriptor = self.result.filter(|result| self.opens && *result >= 0)?;
+        let descriptor = self
+            .result
+            .filter(|result| self.returns_descriptor && *result >= 0)?;
         // SAFETY: the descriptor was opened for this operation and has not been claimed.
         Some(unsafe { OwnedFd::from_raw_fd(descriptor) })
     }
@@ -73,17 +75,17 @@ impl Operation {
 
 impl Operations {
     /// Records the result of an operation and returns the waker to notify.
-    pub(crate) fn done(&mut self, key: usize, result: i32) -> Done {
+    pub(crate) fn complete(&mut self, key: usize, result: i32) -> Done {
         let Some(operation) = self.0.get_mut(key) else {
             return Done::default();
         };
         operation.result = Some(result);
         if operation.is_abandoned {
-            let left = self.0.remove(key);
+            let removed = self.0.remove(key);
             return Done {
                 waker: None,
-                _orphan: left.orphan(),
-                _memory: left.memory,
+                _orphan: removed.orphan(),
+                _memory: removed.memory,
             };
         }
         Done {
@@ -93,7 +95,7 @@ impl Operations {
     }
 
     /// Returns whether any incomplete operation holds a buffer.
-    pub(crate) fn have_memory(&self) -> bool {
+    pub(crate) fn holds_buffers(&self) -> bool {
         let mut operations = self.0.iter().map(|(_, operation)| operation);
         operations.any(|operation| operation.memory.is_some() && operation.result.is_none())
     }
@@ -110,7 +112,7 @@ pub(crate) struct Done {
 
 /// A handle that waits for an operation.
 pub(crate) struct Waiting {
-    home: Rc<Home>,
+    runtime: Rc<ShardRuntime>,
     key: usize,
     /// The polled descriptor, if this is a readiness wait. Such a wait is cancelled on drop.
     polled: Option<RawFd>,
@@ -121,35 +123,39 @@ type Outcome = (io::Result<usize>, Option<Box<dyn Any>>);
 impl Waiting {
     /// Starts an operation that owns `memory`, whose address stays fixed.
     pub(crate) fn begin(request: Request, memory: Option<Box<dyn Any>>) -> Self {
-        let home = current();
+        let runtime = current();
         let polled = match request {
             Request::Poll { descriptor, .. } => Some(descriptor),
             _ => None,
         };
-        let key = home.operations().0.insert(Operation {
+        let key = runtime.operations().0.insert(Operation {
             waker: None,
             result: None,
             is_abandoned: false,
             memory,
-            opens: matches!(request, Request::Open { .. }),
+            returns_descriptor: matches!(request, Request::Open { .. }),
         });
-        home.begin(key, request);
-        Self { home, key, polled }
+        runtime.begin(key, request);
+        Self {
+            runtime,
+            key,
+            polled,
+        }
     }
 
-    pub(crate) fn home(&self) -> &Home {
-        &self.home
+    pub(crate) fn runtime(&self) -> &ShardRuntime {
+        &self.runtime
     }
 
     fn poll(&self, cx: &Context<'_>) -> Poll<Outcome> {
-        let mut operations = self.home.operations();
+        let mut operations = self.runtime.operations();
         let Some(operation) = operations.0.get_mut(self.key) else {
             // The runtime has ended.
             return Poll::Pending;
         };
         let Some(result) = operation.result else {
-            let waits = |waker: &Waker| waker.will_wake(cx.waker());
-            if !operation.waker.as_ref().is_some_and(waits) {
+            let is_same_waker = |waker: &Waker| waker.will_wake(cx.waker());
+            if !operation.waker.as_ref().is_some_and(is_same_waker) {
                 let before = operation.waker.replace(cx.waker().clone());
                 // Release the borrow first: dropping a task's last waker drops the task and its
                 // operations.
@@ -158,7 +164,7 @@ impl Waiting {
             }
             return Poll::Pending;
         };
-        operation.opens = false;
+        operation.returns_descriptor = false;
         let moved = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result));
         Poll::Ready((moved, operation.memory.take()))
     }
@@ -170,7 +176,7 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let mut operations = self.home.operations();
+        let mut operations = self.runtime.operations();
         let Some(operation) = operations.0.get_mut(self.key) else {
             return;
         };
@@ -185,7 +191,7 @@ impl Drop for Waiting {
         drop(operations);
         drop(waker);
         if let Some(descriptor) = self.polled {
-            self.home.cancel(descriptor, self.key);
+            self.runtime.cancel(descriptor, self.key);
         }
     }
 }

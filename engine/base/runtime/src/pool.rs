@@ -38,7 +38,7 @@ pub(crate) struct Pool {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    wanted: Condvar,
+    job_available: Condvar,
 }
 
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Pool {
         if state.jobs.len() <= state.idle {
             // The woken thread would otherwise block on the lock.
             drop(state);
-            self.shared.wanted.notify_one();
+            self.shared.job_available.notify_one();
             return;
         }
         if state.threads >= self.max.get() {
@@ -100,7 +100,7 @@ impl Drop for Pool {
     /// Queued jobs still run after the pool is dropped.
     fn drop(&mut self) {
         self.shared.lock().has_ended = true;
-        self.shared.wanted.notify_all();
+        self.shared.job_available.notify_all();
     }
 }
 
@@ -150,7 +150,7 @@ impl Shared {
                 break;
             }
             state.idle += 1;
-            let waited = self.wanted.wait_timeout(state, IDLE);
+            let waited = self.job_available.wait_timeout(state, IDLE);
             let (woken, time) = waited.unwrap_or_else(PoisonError::into_inner);
             state = woken;
             state.idle -= 1;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// A yield that takes longer than this means that another thread needs the core. An uncontended
 /// yield takes under a microsecond, and the kernel threads that complete the awaited writes take 10
 /// to 30.
-const TAKEN: Duration = Duration::from_micros(50);
+const CONTENDED_YIELD: Duration = Duration::from_micros(50);
 
 /// How long spinning is disabled after such a yield.
 const BACK_OFF: Duration = Duration::from_millis(10);
@@ -26,15 +26,15 @@ impl Spinning {
         let mut offered = now;
         while !has_events() {
             std::thread::yield_now();
-            let back = Instant::now();
-            if back - offered > TAKEN {
-                self.not_before = Some(back + BACK_OFF);
+            let resumed_at = Instant::now();
+            if resumed_at - offered > CONTENDED_YIELD {
+                self.not_before = Some(resumed_at + BACK_OFF);
                 return;
             }
-            if back >= until {
+            if resumed_at >= until {
                 return;
             }
-            offered = back;
+            offered = resumed_at;
         }
     }
 }

@@ -124,16 +124,16 @@ enum Thread<T: Send + 'static> {
 /// # Errors
 /// The thread or the ring cannot be created.
 pub fn start<F>(
-    how: &Start,
+    options: &Start,
     shard: impl FnOnce() -> F + Send + 'static,
 ) -> io::Result<Running<F::Output>>
 where
     F: Future + 'static,
     F::Output: Send + 'static,
 {
-    Ok(Running(match how.kind {
-        Kind::Uring => Thread::Uring(uring::start(&how.name, how.core, shard)?),
-        Kind::Portable => Thread::Portable(portable::start(&how.name, how.core, shard)?),
+    Ok(Running(match options.kind {
+        Kind::Uring => Thread::Uring(uring::start(&options.name, options.core, shard)?),
+        Kind::Portable => Thread::Portable(portable::start(&options.name, options.core, shard)?),
         #[cfg(feature = "simulated")]
         Kind::Simulated => return Err(needs_world()),
     }))

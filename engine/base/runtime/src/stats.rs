@@ -28,9 +28,9 @@ pub struct Stats {
 /// Returns and resets this shard's statistics.
 #[must_use]
 pub fn take_stats() -> Stats {
-    let home = current();
-    let mut stats = home.take_stats();
-    if let Backend::Uring(_) = &home.backend {
+    let runtime = current();
+    let mut stats = runtime.take_stats();
+    if let Backend::Uring(_) = &runtime.backend {
         // glommio counts a nap as task run time.
         let ran = glommio::executor().executor_stats().executor_runtime();
         stats.ran = ran.saturating_sub(stats.waited);

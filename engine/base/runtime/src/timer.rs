@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use crate::clock::now;
-use crate::home::{Home, current};
+use crate::home::{ShardRuntime, current};
 
 /// The timers of a shard, soonest first.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl Timers {
 /// A future that resolves at a deadline.
 #[derive(Debug)]
 pub struct Sleep {
-    home: Rc<Home>,
+    runtime: Rc<ShardRuntime>,
     at: Instant,
     id: Option<u64>,
 }
@@ -44,7 +44,7 @@ impl Sleep {
     #[must_use]
     pub fn until(at: Instant) -> Self {
         Self {
-            home: current(),
+            runtime: current(),
             at,
             id: None,
         }
@@ -67,9 +67,9 @@ impl Future for Sleep {
         if now() >= self.at {
             return Poll::Ready(());
         }
-        let home = Rc::clone(&self.home);
+        let runtime = Rc::clone(&self.runtime);
         let (is_next, before) = {
-            let mut timers = home.timers();
+            let mut timers = runtime.timers();
             let id = *self.id.get_or_insert_with(|| {
                 timers.next_id += 1;
                 timers.next_id
@@ -81,7 +81,7 @@ impl Future for Sleep {
         // Drop it outside the borrow: dropping a task's last waker drops the task and its timers.
         drop(before);
         if is_next {
-            home.unpark();
+            runtime.unpark();
         }
         Poll::Pending
     }
@@ -90,7 +90,7 @@ impl Future for Sleep {
 impl Drop for Sleep {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            let waker = self.home.timers().wakers.remove(&(self.at, id));
+            let waker = self.runtime.timers().wakers.remove(&(self.at, id));
             drop(waker);
         }
     }

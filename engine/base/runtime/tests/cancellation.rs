@@ -42,10 +42,10 @@ fn a_polled_receiver_can_be_dropped_while_another_thread_sends() {
         let body = async {
             for round in rounds() {
                 let flags = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
-                let (theirs, result) = (Arc::clone(&flags), Arc::clone(&result));
+                let (thread_flags, result) = (Arc::clone(&flags), Arc::clone(&result));
                 let mut response = Box::pin(blocking(move || {
-                    theirs[0].store(true, Ordering::Release);
-                    spin_until(&theirs[1]);
+                    thread_flags[0].store(true, Ordering::Release);
+                    spin_until(&thread_flags[1]);
                     result
                 }));
                 poll_once(&mut response).await;
@@ -96,10 +96,10 @@ fn a_finished_task_can_be_dropped_while_another_thread_drops_its_waker() {
                 );
                 let waker = (&mut task).await;
                 let flags = Arc::new([AtomicBool::new(false), AtomicBool::new(false)]);
-                let theirs = Arc::clone(&flags);
+                let thread_flags = Arc::clone(&flags);
                 poll_once(blocking(move || {
-                    theirs[0].store(true, Ordering::Release);
-                    spin_until(&theirs[1]);
+                    thread_flags[0].store(true, Ordering::Release);
+                    spin_until(&thread_flags[1]);
                     drop(waker);
                 }))
                 .await;

@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use futures_lite::future::{or, poll_once};
 use millrace_runtime::{
-    Access, Class, Handle, Kind, Start, across, blocking, is_over, now, place, quiesce, random,
-    readable, sleep, spawn, stay_awake, take_stats, wake_batch, wall, writable, yield_to_all,
+    Access, Class, Handle, Kind, Start, across, blocking, executor_id, is_over, now, quiesce,
+    random, readable, sleep, spawn, stay_awake, take_stats, wake_batch, wall, writable,
+    yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -26,18 +27,20 @@ const KINDS: [Kind; 2] = [Kind::Uring, Kind::Portable];
 fn run<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + 'static) {
     for kind in KINDS {
         let name = format!("on {kind}");
-        let how = Start {
+        let options = Start {
             name,
             core: None,
             kind,
         };
-        let running = millrace_runtime::start(&how, body.clone()).unwrap();
+        let running = millrace_runtime::start(&options, body.clone()).unwrap();
         running.join().unwrap();
     }
 }
 
 /// Like [`run`], but also in simulations. The body must not use sockets, files or other threads.
-fn run_everywhere<F: Future<Output = ()> + 'static>(body: impl Fn() -> F + Clone + Send + 'static) {
+fn run_on_all_runtimes<F: Future<Output = ()> + 'static>(
+    body: impl Fn() -> F + Clone + Send + 'static,
+) {
     #[cfg(feature = "simulated")]
     simulate(&body);
     run(body);
@@ -77,10 +80,10 @@ fn sockets_become_readable_after_any_idle_time() {
 #[test]
 fn read_and_write_waits_can_be_concurrent() {
     run(|| async {
-        let (here, there) = std::os::unix::net::UnixStream::pair().unwrap();
-        here.set_nonblocking(true).unwrap();
-        while std::io::Write::write(&mut &here, &[0; 4096]).is_ok() {}
-        let descriptor = here.as_raw_fd();
+        let (local, peer) = std::os::unix::net::UnixStream::pair().unwrap();
+        local.set_nonblocking(true).unwrap();
+        while std::io::Write::write(&mut &local, &[0; 4096]).is_ok() {}
+        let descriptor = local.as_raw_fd();
         let order = Rc::<RefCell<Vec<&str>>>::default();
         let (reads, writes) = (Rc::clone(&order), Rc::clone(&order));
         let reader = spawn(Class::Foreground, async move {
@@ -92,9 +95,9 @@ fn read_and_write_waits_can_be_concurrent() {
             writes.borrow_mut().push("written");
         });
         yield_to_all().await;
-        std::io::Write::write_all(&mut &there, b"x").unwrap();
+        std::io::Write::write_all(&mut &peer, b"x").unwrap();
         reader.await;
-        while std::io::Read::read(&mut &there, &mut [0; 1 << 16]).unwrap() == 1 << 16 {}
+        while std::io::Read::read(&mut &peer, &mut [0; 1 << 16]).unwrap() == 1 << 16 {}
         writer.await;
         assert_eq!(*order.borrow(), ["read", "written"]);
     });
@@ -109,7 +112,7 @@ fn a_reused_descriptor_refers_to_the_new_socket() {
         let to_leaving = leaving.local_addr().unwrap();
         let number = leaving.as_raw_fd();
         assert!(poll_once(readable(number)).await.is_none());
-        let elsewhere = leaving.try_clone().unwrap();
+        let duplicate = leaving.try_clone().unwrap();
         let new = UdpSocket::bind("127.0.0.1:0").unwrap();
         // Close and reuse the descriptor atomically, because other tests open descriptors
         // concurrently.
@@ -117,7 +120,7 @@ fn a_reused_descriptor_refers_to_the_new_socket() {
         assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), number) }, number);
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
         sender.send_to(b"for who has left", to_leaving).unwrap();
-        let silence = async {
+        let timeout = async {
             sleep(20 * MILLI).await;
             false
         };
@@ -125,10 +128,10 @@ fn a_reused_descriptor_refers_to_the_new_socket() {
             readable(number).await;
             true
         };
-        assert!(!or(readiness, silence).await, "that was for another");
+        assert!(!or(readiness, timeout).await, "that was for another");
         sender.send_to(b"x", new.local_addr().unwrap()).unwrap();
         readable(number).await;
-        drop(elsewhere);
+        drop(duplicate);
     });
 }
 
@@ -144,7 +147,7 @@ fn descriptor_errors_appear_on_use() {
 
 #[test]
 fn timers_fire_in_order_and_never_early() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let fired = Rc::<RefCell<Vec<u32>>>::default();
         let sleepers: Vec<_> = [140, 2, 0, 17, 9]
             .into_iter()
@@ -167,7 +170,7 @@ fn timers_fire_in_order_and_never_early() {
 
 #[test]
 fn a_dropped_timer_wakes_no_task() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         or(sleep(Duration::from_secs(3600)), sleep(MILLI)).await;
         assert!(poll_once(sleep(Duration::MAX)).await.is_none());
     });
@@ -184,9 +187,9 @@ fn wakeups_from_other_threads_arrive() {
             }
         });
         for number in 0..200 {
-            let (response, responded) = flume::bounded(1);
+            let (response, response_receiver) = flume::bounded(1);
             sender.send(response).unwrap();
-            assert_eq!(across(responded.recv_async()).await, Ok(number));
+            assert_eq!(across(response_receiver.recv_async()).await, Ok(number));
         }
         drop(sender);
         responding.join().unwrap();
@@ -222,7 +225,7 @@ fn another_thread_can_wake_a_parked_shard() {
     run(|| async {
         for pause in [0, 1, 30] {
             let work = blocking(move || std::thread::sleep(pause * MILLI));
-            millrace_runtime::uring::elsewhere(work).await;
+            millrace_runtime::uring::on_glommio(work).await;
         }
     });
 }
@@ -233,7 +236,7 @@ fn shards_that_are_woken_together_all_run() {
         let (response, responses) = flume::unbounded();
         let others = [Kind::Uring, Kind::Uring, Kind::Uring, Kind::Portable].map(|kind| {
             let ((sender, receiver), response) = (flume::unbounded::<u32>(), response.clone());
-            let how = Start {
+            let options = Start {
                 name: "woken".to_owned(),
                 core: None,
                 kind,
@@ -243,7 +246,7 @@ fn shards_that_are_woken_together_all_run() {
                     response.send(number).unwrap();
                 }
             };
-            (sender, millrace_runtime::start(&how, echo).unwrap())
+            (sender, millrace_runtime::start(&options, echo).unwrap())
         });
         // After the long pauses the shards are asleep.
         for (pause, count) in [(0, 4), (1, 4), (150, 4), (150, 1), (150, 2)] {
@@ -266,7 +269,7 @@ fn shards_that_are_woken_together_all_run() {
 
 #[test]
 fn clocks_advance_and_random_numbers_differ() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let (started_at, first) = (now(), wall());
         sleep(2 * MILLI).await;
         assert!(now() - started_at >= 2 * MILLI && is_over(started_at, 2 * MILLI));
@@ -278,7 +281,7 @@ fn clocks_advance_and_random_numbers_differ() {
 
 #[test]
 fn a_time_slice_ends_while_its_worker_continues() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         for _ in 0..10 {
             let started_at = now();
             while !is_over(started_at, MILLI) {}
@@ -289,7 +292,7 @@ fn a_time_slice_ends_while_its_worker_continues() {
 
 #[test]
 fn all_runnable_tasks_run_within_a_turn() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let ran = Rc::<Cell<u32>>::default();
         for count in 1..20 {
             let others = Rc::clone(&ran);
@@ -303,7 +306,7 @@ fn all_runnable_tasks_run_within_a_turn() {
 
 #[test]
 fn a_panic_in_a_blocking_job_propagates_to_the_awaiting_task() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let mut work = Box::pin(blocking(|| panic!("as it should")));
         let polled = std::future::poll_fn(|cx| {
             let polled = std::panic::AssertUnwindSafe(|| work.as_mut().poll(cx));
@@ -318,12 +321,12 @@ fn a_panic_in_a_blocking_job_propagates_to_the_awaiting_task() {
 
 #[test]
 fn a_busy_class_does_not_starve_other_classes() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let others = Rc::<Cell<u32>>::default();
-        let counted = Rc::clone(&others);
+        let counter = Rc::clone(&others);
         let other = spawn(Class::Background, async move {
             for _ in 0..100 {
-                counted.set(counted.get() + 1);
+                counter.set(counter.get() + 1);
                 yield_to_all().await;
             }
         });
@@ -339,7 +342,7 @@ fn a_busy_class_does_not_starve_other_classes() {
 
 #[test]
 fn a_task_that_wakes_itself_runs_again() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let mut polls = 0;
         let task = std::future::poll_fn(move |cx| {
             polls += 1;
@@ -365,7 +368,7 @@ impl Drop for Dropped {
 
 #[test]
 fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         let is_dropped = Arc::<AtomicBool>::default();
         let dropped = Dropped(Arc::clone(&is_dropped), std::thread::current().id());
         let ended = spawn(Class::Foreground, async move {
@@ -376,10 +379,10 @@ fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
         yield_to_all().await;
         drop::<millrace_runtime::Task<()>>(ended);
         let has_more = Rc::<Cell<bool>>::default();
-        let went_on = Rc::clone(&has_more);
+        let continued = Rc::clone(&has_more);
         let detached = async move {
             sleep(MILLI).await;
-            went_on.set(true);
+            continued.set(true);
         };
         spawn(Class::Foreground, detached).detach();
         sleep(20 * MILLI).await;
@@ -392,11 +395,11 @@ fn a_shard_without_io_uring_drops_its_tasks_when_it_ends() {
     let is_dropped = Arc::<AtomicBool>::default();
     let dropped = Dropped(Arc::clone(&is_dropped), std::thread::current().id());
     let shard = async move {
-        let waits_for_ever = async move {
+        let pending_task = async move {
             let _dropped = dropped;
             std::future::pending::<()>().await;
         };
-        spawn(Class::Background, waits_for_ever).detach();
+        spawn(Class::Background, pending_task).detach();
         yield_to_all().await;
     };
     millrace_runtime::run(Kind::Portable, shard).unwrap();
@@ -441,10 +444,10 @@ fn files_are_written_synced_and_read_with_any_waiter() {
 fn an_abandoned_write_goes_to_its_own_file() {
     run(|| async {
         for _ in 0..50 {
-            let (doomed, _) = file();
-            let number = doomed.as_raw_fd();
-            drop(millrace_runtime::write(&doomed, vec![1; 1 << 20], 0));
-            drop(doomed);
+            let (abandoned, _) = file();
+            let number = abandoned.as_raw_fd();
+            drop(millrace_runtime::write(&abandoned, vec![1; 1 << 20], 0));
+            drop(abandoned);
             let (next, _) = file();
             let written = millrace_runtime::write(&next, vec![2; 4096], 0).await;
             assert_eq!(written.unwrap(), 4096);
@@ -468,8 +471,11 @@ fn files_are_opened_as_requested_and_closed() {
             ..Access::default()
         };
         let file = millrace_runtime::open(&path, access).await.unwrap();
-        let again = millrace_runtime::open(&path, access).await;
-        assert_eq!(again.unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+        let reopened = millrace_runtime::open(&path, access).await;
+        assert_eq!(
+            reopened.unwrap_err().kind(),
+            std::io::ErrorKind::AlreadyExists
+        );
         millrace_runtime::allocate(&file, 1 << 20).await.unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().len(), 0);
         let names = millrace_runtime::open_directory(directory.path());
@@ -496,7 +502,7 @@ fn files_dropped_at_shutdown_are_closed() {
     std::fs::write(&path, "x").unwrap();
     for kind in KINDS {
         let opened = path.clone();
-        let how = Start {
+        let options = Start {
             name: "ends".to_owned(),
             core: None,
             kind,
@@ -505,7 +511,7 @@ fn files_dropped_at_shutdown_are_closed() {
             let file = millrace_runtime::open(&opened, Access::default()).await;
             drop(file.unwrap());
         };
-        let running = millrace_runtime::start(&how, shard).unwrap();
+        let running = millrace_runtime::start(&options, shard).unwrap();
         running.join().unwrap();
         // The kernel may close the file with a delay. A leaked file stays open.
         let polls = (0..10_000).take_while(|_| is_open(&path));
@@ -535,29 +541,29 @@ fn shutdown_waits_for_buffers_held_by_the_kernel() {
         }
     }
     for kind in KINDS {
-        let is_back = Arc::<AtomicBool>::default();
-        let memory = Memory(vec![0; 1 << 20], Arc::clone(&is_back));
+        let is_released = Arc::<AtomicBool>::default();
+        let memory = Memory(vec![0; 1 << 20], Arc::clone(&is_released));
         let shard = move || async move {
             let (file, _) = file();
             drop(millrace_runtime::write(&file, memory, 0));
         };
-        let how = Start {
+        let options = Start {
             name: "ends".to_owned(),
             core: None,
             kind,
         };
-        let running = millrace_runtime::start(&how, shard).unwrap();
+        let running = millrace_runtime::start(&options, shard).unwrap();
         running.join().unwrap();
-        assert!(is_back.load(Ordering::SeqCst), "on {kind}");
+        assert!(is_released.load(Ordering::SeqCst), "on {kind}");
     }
 }
 
 #[test]
 fn blocking_jobs_run_off_the_shard_with_or_without_a_waiter() {
-    run_everywhere(|| async {
-        let shard = place();
-        let elsewhere = blocking(move || place() != shard).await;
-        assert!(elsewhere && place() == shard);
+    run_on_all_runtimes(|| async {
+        let shard = executor_id();
+        let is_other_thread = blocking(move || executor_id() != shard).await;
+        assert!(is_other_thread && executor_id() == shard);
         let done = Arc::<AtomicU32>::default();
         for _ in 0..20 {
             let done = Arc::clone(&done);
@@ -606,7 +612,7 @@ fn waiters_may_exceed_one_event_batch() {
 
 #[test]
 fn an_idle_shard_sleeps() {
-    run_everywhere(|| async {
+    run_on_all_runtimes(|| async {
         sleep(50 * MILLI).await;
         let _ = take_stats();
         sleep(200 * MILLI).await;
@@ -622,12 +628,12 @@ fn a_request_is_served_while_other_futures_are_pending() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = socket.local_addr().unwrap();
         let (end, ended) = flume::bounded::<()>(1);
-        let how = Start {
+        let options = Start {
             name: "answers".to_owned(),
             core: None,
             kind,
         };
-        let responding = millrace_runtime::start(&how, move || respond(socket, ended)).unwrap();
+        let responding = millrace_runtime::start(&options, move || respond(socket, ended)).unwrap();
         let caller = UdpSocket::bind("127.0.0.1:0").unwrap();
         caller.connect(to).unwrap();
         let timeout = Some(Duration::from_secs(10));
@@ -673,8 +679,8 @@ async fn respond(socket: UdpSocket, ended: flume::Receiver<()>) {
             match socket.recv_from(&mut query) {
                 Ok((_, from)) => drop(socket.send_to(&query, from).unwrap()),
                 Err(_) => {
-                    let silence = sleep(Duration::from_secs(30));
-                    or(readable(socket.as_raw_fd()), silence).await;
+                    let timeout = sleep(Duration::from_secs(30));
+                    or(readable(socket.as_raw_fd()), timeout).await;
                 }
             }
         }
@@ -690,22 +696,22 @@ fn a_file_is_closed_when_a_shard_drops_the_last_reference() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_owned();
     for kind in KINDS.into_iter().cycle().take(40) {
-        let how = Start {
+        let options = Start {
             name: format!("on {kind}"),
             core: None,
             kind,
         };
         let locked = path.clone();
-        let shard = millrace_runtime::start(&how, async move || {
+        let shard = millrace_runtime::start(&options, async move || {
             let file = millrace_runtime::open_directory(&locked).await.unwrap();
             // SAFETY: a system call with plain numbers.
             assert_eq!(unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX) }, 0);
         });
         shard.unwrap().join().unwrap();
         let other = std::fs::File::open(&path).unwrap();
-        let mut tries = 0..10_000;
+        let mut attempts = 0..10_000;
         while other.try_lock().is_err() {
-            assert!(tries.next().is_some(), "it stays open on {kind}");
+            assert!(attempts.next().is_some(), "it stays open on {kind}");
             std::thread::sleep(MILLI);
         }
     }

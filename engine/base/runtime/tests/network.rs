@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_runtime::simulated::network::{
-    Call, ConnectError, Connection, Lost, NetworkConditions, ReadEnd, Transport, WriteEnd, address,
-    connect, is_refused, listen,
+    Call, CloseReason, ConnectError, Connection, NetworkConditions, ReadEnd, Transport, WriteEnd,
+    address, connect, is_refused, listen,
 };
 use millrace_runtime::simulated::{ProcessId, ShardId, World};
 use millrace_runtime::{now, sleep};
@@ -16,7 +16,7 @@ const SERVER: ProcessId = ProcessId(1);
 const CLIENT: ProcessId = ProcessId(2);
 const PORT: u16 = 9092;
 const TIMEOUT: Duration = Duration::from_secs(1);
-const LONG: Duration = Duration::from_secs(60);
+const RUN_TIME: Duration = Duration::from_secs(60);
 
 fn call(transport: Transport) -> Call {
     Call {
@@ -83,7 +83,7 @@ fn bytes_arrive_complete_and_in_order_under_any_network_conditions() {
     ] {
         let world = world_with_server(seed, transport);
         world.set_conditions(NetworkConditions {
-            longest_delay: Duration::from_millis(20),
+            max_delay: Duration::from_millis(20),
             lost: 100,
         });
         let sent: Vec<u8> = (0..3_000_000_u32).map(|at| (at / 7) as u8).collect();
@@ -108,7 +108,7 @@ fn bytes_arrive_complete_and_in_order_under_any_network_conditions() {
             };
             futures_lite::future::or(reading, sending).await
         });
-        assert!(world.run_until(LONG, || received.has_result()));
+        assert!(world.run_until(RUN_TIME, || received.has_result()));
         assert!(received.take().unwrap() == expected);
     }
 }
@@ -117,8 +117,8 @@ fn bytes_arrive_complete_and_in_order_under_any_network_conditions() {
 fn silence_times_out_with_quic_but_not_with_tcp() {
     for transport in [Transport::Quic, Transport::Tcp] {
         let world = world_with_server(1, transport);
-        let (seen, reported) = (Rc::new(RefCell::new(None)), Rc::new(RefCell::new(None)));
-        let (see, sender) = (Rc::clone(&seen), Rc::clone(&reported));
+        let (observed, reported) = (Rc::new(RefCell::new(None)), Rc::new(RefCell::new(None)));
+        let (observer, sender) = (Rc::clone(&observed), Rc::clone(&reported));
         world.start(CLIENT, ShardId(0), async move {
             let (connection, send, recv) = stream(transport).await;
             send.write(b"before").await.unwrap();
@@ -126,18 +126,18 @@ fn silence_times_out_with_quic_but_not_with_tcp() {
             sender.replace(Some(()));
             sleep(TIMEOUT / 2).await;
             send.write(b"after").await.unwrap();
-            see.replace(Some(recv.read(100).await));
+            observer.replace(Some(recv.read(100).await));
             drop(connection);
         });
-        assert!(world.run_until(LONG, || reported.borrow().is_some()));
+        assert!(world.run_until(RUN_TIME, || reported.borrow().is_some()));
         world.cut(CLIENT, SERVER);
         world.run_for(TIMEOUT * 4);
         world.heal_cut(CLIENT, SERVER);
         world.run_for(TIMEOUT);
-        let seen = seen.take().unwrap();
+        let observed = observed.take().unwrap();
         match transport {
-            Transport::Quic => assert_eq!(seen, Err(ReadEnd::Lost(Lost::Silent))),
-            Transport::Tcp => assert_eq!(seen.unwrap().unwrap(), "after"),
+            Transport::Quic => assert_eq!(observed, Err(ReadEnd::Lost(CloseReason::TimedOut))),
+            Transport::Tcp => assert_eq!(observed.unwrap().unwrap(), "after"),
         }
     }
 }
@@ -146,7 +146,7 @@ fn silence_times_out_with_quic_but_not_with_tcp() {
 fn a_pause_is_survived_if_it_is_short() {
     for (pause, survives) in [(TIMEOUT / 3, true), (TIMEOUT * 3, false)] {
         let world = world_with_server(1, Transport::Quic);
-        let seen = world.start(CLIENT, ShardId(0), async move {
+        let outcome = world.start(CLIENT, ShardId(0), async move {
             let (_connection, send, recv) = stream(Transport::Quic).await;
             let mut received = 0;
             while send.write(b"x").await.is_ok() && recv.read(100).await.is_ok() {
@@ -162,19 +162,19 @@ fn a_pause_is_survived_if_it_is_short() {
         world.pause(SERVER);
         world.run_for(pause);
         world.resume(SERVER);
-        assert!(world.run_until(LONG, || seen.has_result()));
-        assert_eq!(seen.take(), Some(survives));
+        assert!(world.run_until(RUN_TIME, || outcome.has_result()));
+        assert_eq!(outcome.take(), Some(survives));
     }
 }
 
 #[test]
 fn each_transport_detects_process_exit() {
     for (transport, reason) in [
-        (Transport::Tcp, Lost::Reset),
-        (Transport::Quic, Lost::Silent),
+        (Transport::Tcp, CloseReason::Reset),
+        (Transport::Quic, CloseReason::TimedOut),
     ] {
         let world = world_with_server(1, transport);
-        let seen = world.start(CLIENT, ShardId(0), async move {
+        let outcome = world.start(CLIENT, ShardId(0), async move {
             let (connection, send, _recv) = stream(transport).await;
             send.write(b"x").await.unwrap();
             let lost = connection.closed().await;
@@ -187,14 +187,14 @@ fn each_transport_detects_process_exit() {
         });
         world.run_for(Duration::from_millis(100));
         world.end(SERVER);
-        assert!(world.run_until(LONG, || seen.has_result()));
-        let (_, lost, refused) = seen.take().unwrap();
+        assert!(world.run_until(RUN_TIME, || outcome.has_result()));
+        let (_, lost, refused) = outcome.take().unwrap();
         assert_eq!((lost, refused), (reason, Some(true)));
-        let again = world.start(CLIENT, ShardId(0), async move {
+        let retry = world.start(CLIENT, ShardId(0), async move {
             connect(call(Transport::Tcp)).await.map(drop)
         });
         world.run_for(TIMEOUT);
-        assert_eq!(again.take(), Some(Err(ConnectError::Refused)));
+        assert_eq!(retry.take(), Some(Err(ConnectError::Refused)));
     }
 }
 
@@ -228,7 +228,7 @@ fn close_and_reset_codes_reach_the_peer() {
         assert_eq!(send.stopped().await, Ok(None));
         connection.closed().await
     });
-    assert!(world.run_until(LONG, || server.has_result() && client.has_result()));
+    assert!(world.run_until(RUN_TIME, || server.has_result() && client.has_result()));
     let reason = "enough".into();
-    assert_eq!(client.take(), Some(Lost::Closed { code: 9, reason }));
+    assert_eq!(client.take(), Some(CloseReason::Closed { code: 9, reason }));
 }

@@ -47,12 +47,12 @@ fn a_descheduled_thread_still_responds() {
     handle_signal();
     for kind in [Kind::Uring, Kind::Portable] {
         let (sender, receiver) = flume::unbounded::<flume::Sender<libc::pid_t>>();
-        let how = Start {
+        let options = Start {
             name: "shard".to_owned(),
             core: None,
             kind,
         };
-        let shard = millrace_runtime::start(&how, || async move {
+        let shard = millrace_runtime::start(&options, || async move {
             let responding = async move {
                 while let Ok(response) = across(receiver.recv_async()).await {
                     // SAFETY: a system call without arguments.
@@ -62,13 +62,13 @@ fn a_descheduled_thread_still_responds() {
             spawn(Class::Foreground, responding).await;
         });
         let query = |disturbed: Option<(libc::pid_t, u64)>| {
-            let (response, responded) = flume::bounded(1);
+            let (response, response_receiver) = flume::bounded(1);
             sender.send(response).unwrap();
             if let Some((thread, query)) = disturbed {
                 disturb(thread, query);
             }
             // Nothing else wakes the shard.
-            responded.recv_timeout(Duration::from_secs(10))
+            response_receiver.recv_timeout(Duration::from_secs(10))
         };
         let thread = query(None).unwrap();
         let lost = (0..REQUESTS).find(|number| query(Some((thread, *number))).is_err());
@@ -80,7 +80,7 @@ fn a_descheduled_thread_still_responds() {
 
 /// Returns whether an executor completes its rounds with this preemption timer and no other
 /// wake-up.
-fn gets_through(timer: Duration) -> bool {
+fn completes_rounds(timer: Duration) -> bool {
     const ROUNDS: usize = 500;
     const PAUSE: Duration = Duration::from_micros(100);
     let (sender, receiver) = flume::unbounded();
@@ -101,11 +101,11 @@ fn gets_through(timer: Duration) -> bool {
                 .unwrap()
                 .await;
         });
-    let is_through = (0..ROUNDS).all(|_| receiver.recv_timeout(Duration::from_secs(10)).is_ok());
-    if is_through {
+    let has_completed = (0..ROUNDS).all(|_| receiver.recv_timeout(Duration::from_secs(10)).is_ok());
+    if has_completed {
         executor.unwrap().join().unwrap();
     }
-    is_through
+    has_completed
 }
 
 /// A frequent preemption timer simulates the rare completion of a cancelled one. Without a
@@ -114,5 +114,5 @@ fn gets_through(timer: Duration) -> bool {
 #[test]
 fn an_executor_that_sleeps_with_pending_work_wakes_itself() {
     let timers = [25, 50, 100].map(Duration::from_micros);
-    assert!(timers.into_iter().any(gets_through));
+    assert!(timers.into_iter().any(completes_rounds));
 }

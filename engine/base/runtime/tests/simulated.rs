@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use millrace_runtime::simulated::{FaultPointHit, Overload, ProcessId, ShardId, World};
 use millrace_runtime::{
-    Access, Class, ExecutorId, Kind, across, blocking, fault_point, is_over, kind, now, place,
-    random, readable, sleep, spawn, wall, yield_to_all,
+    Access, Class, ExecutorId, Kind, across, blocking, executor_id, fault_point, is_over, kind,
+    now, random, readable, sleep, spawn, wall, yield_to_all,
 };
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -59,9 +59,9 @@ fn history(seed: u64) -> (u64, Vec<u32>) {
 fn the_same_seed_gives_the_same_trace_and_another_seed_another_one() {
     let mut traces = Vec::new();
     for seed in 0..20 {
-        let once = history(seed);
-        assert_eq!(once, history(seed), "seed {seed}");
-        traces.push(once.0);
+        let first_run = history(seed);
+        assert_eq!(first_run, history(seed), "seed {seed}");
+        traces.push(first_run.0);
     }
     traces.sort_unstable();
     traces.dedup();
@@ -127,24 +127,18 @@ fn time_advances_only_when_no_task_is_runnable() {
 #[test]
 fn an_overloaded_process_delays_tasks_but_runs_all() {
     let world = World::new(1);
-    let (one_in, longest) = (4, SECOND);
-    world.overload(
-        FIRST,
-        Some(Overload {
-            one_in,
-            max_delay: longest,
-        }),
-    );
+    let (one_in, max_delay) = (4, SECOND);
+    world.overload(FIRST, Some(Overload { one_in, max_delay }));
     let start = |process| -> Vec<_> {
-        let all = (0..100).map(|_| world.start(process, SHARD, async {}));
-        all.collect()
+        let tasks = (0..100).map(|_| world.start(process, SHARD, async {}));
+        tasks.collect()
     };
     let (overloaded, others) = (start(FIRST), start(SECOND_PROCESS));
     world.run_for(Duration::ZERO);
-    let late = overloaded.iter().filter(|task| !task.has_result()).count();
-    assert!((10..50).contains(&late), "{late} are late");
+    let delayed = overloaded.iter().filter(|task| !task.has_result()).count();
+    assert!((10..50).contains(&delayed), "{delayed} are late");
     assert!(others.iter().all(|task| task.has_result()));
-    world.run_for(longest);
+    world.run_for(max_delay);
     assert!(overloaded.iter().all(|task| task.has_result()));
 }
 
@@ -152,10 +146,10 @@ fn an_overloaded_process_delays_tasks_but_runs_all() {
 fn a_fault_point_delays_only_where_it_is_set_and_is_reported() {
     let world = World::new(1);
     world.set_fault_point("here", Some(SECOND));
-    let here = world.start(FIRST, SHARD, fault_point("here"));
-    let there = world.start(SECOND_PROCESS, SHARD, fault_point("there"));
+    let first = world.start(FIRST, SHARD, fault_point("here"));
+    let second = world.start(SECOND_PROCESS, SHARD, fault_point("there"));
     assert!(world.run_until(SECOND, || world.has_fault_point_hit()));
-    assert!(there.has_result() && !here.has_result());
+    assert!(second.has_result() && !first.has_result());
     let (process, name) = (FIRST, "here");
     assert_eq!(
         world.take_fault_point_hit(),
@@ -163,7 +157,7 @@ fn a_fault_point_delays_only_where_it_is_set_and_is_reported() {
     );
     assert_eq!(world.take_fault_point_hit(), None);
     world.run_for(2 * SECOND);
-    assert!(here.has_result());
+    assert!(first.has_result());
 }
 
 #[test]
@@ -174,16 +168,16 @@ fn each_process_has_clocks_of_its_own() {
         sleep(1000 * SECOND).await;
         (now() - started_at, wall() - first)
     };
-    let both = [FIRST, SECOND_PROCESS].map(|process| world.start(process, SHARD, clocks()));
+    let outcomes = [FIRST, SECOND_PROCESS].map(|process| world.start(process, SHARD, clocks()));
     world.run_for(2000 * SECOND);
-    let both = both.map(|outcome| outcome.take().unwrap());
-    assert!(both.iter().all(|(slept, _)| *slept >= 1000 * SECOND));
-    assert_ne!(both[0].1, both[1].1, "their rates are the same");
+    let outcomes = outcomes.map(|outcome| outcome.take().unwrap());
+    assert!(outcomes.iter().all(|(slept, _)| *slept >= 1000 * SECOND));
+    assert_ne!(outcomes[0].1, outcomes[1].1, "their rates are the same");
     world.set_wall(FIRST, SECOND);
-    let shown =
+    let wall_times =
         [FIRST, SECOND_PROCESS].map(|process| world.start(process, SHARD, async { wall() }));
     world.run_for(SECOND);
-    let [first, second] = shown.map(|outcome| outcome.take().unwrap());
+    let [first, second] = wall_times.map(|outcome| outcome.take().unwrap());
     assert!(first == SECOND && second > 1_000_000 * SECOND);
 }
 
@@ -192,7 +186,7 @@ struct DropRecorder(Rc<Cell<Option<ExecutorId>>>);
 
 impl Drop for DropRecorder {
     fn drop(&mut self) {
-        self.0.set(Some(place()));
+        self.0.set(Some(executor_id()));
     }
 }
 
@@ -202,13 +196,13 @@ fn a_killed_process_drops_its_tasks_and_stops() {
         let world = World::new(seed);
         let dropped = Rc::<Cell<Option<ExecutorId>>>::default();
         let recorder = DropRecorder(Rc::clone(&dropped));
-        let lived = world.start(FIRST, SHARD, async move {
-            let waits = async move {
+        let first_run = world.start(FIRST, SHARD, async move {
+            let pending_task = async move {
                 let _recorder = recorder;
                 std::future::pending::<()>().await;
             };
-            spawn(Class::Background, waits).detach();
-            place()
+            spawn(Class::Background, pending_task).detach();
+            executor_id()
         });
         let done = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
         let activity = std::sync::Arc::clone(&done);
@@ -216,14 +210,14 @@ fn a_killed_process_drops_its_tasks_and_stops() {
             blocking(move || activity.store(true, std::sync::atomic::Ordering::SeqCst)).await;
         });
         let other = world.start(SECOND_PROCESS, SHARD, sleep_for(SECOND));
-        assert!(world.run_until(SECOND, || lived.has_result()));
+        assert!(world.run_until(SECOND, || first_run.has_result()));
         world.end(FIRST);
-        let lived = lived.take();
-        assert!(lived.is_some() && dropped.get() == lived);
-        let again = world.start(FIRST, SHARD, async { place() });
+        let first_run = first_run.take();
+        assert!(first_run.is_some() && dropped.get() == first_run);
+        let restarted = world.start(FIRST, SHARD, async { executor_id() });
         world.run_for(2 * SECOND);
         assert!(other.has_result(), "the other goes on");
-        assert_ne!(again.take(), lived, "it is another life");
+        assert_ne!(restarted.take(), first_run, "it is another life");
         assert!(!done.load(std::sync::atomic::Ordering::SeqCst));
     }
 }
@@ -272,7 +266,7 @@ fn only_a_world_starts_a_simulated_shard() {
         std::io::ErrorKind::Unsupported
     );
     let world = World::new(1);
-    let own = world.start(FIRST, SHARD, async { kind() });
+    let runtime_kind = world.start(FIRST, SHARD, async { kind() });
     world.run_for(MILLI);
-    assert_eq!(own.take(), Some(Kind::Simulated));
+    assert_eq!(runtime_kind.take(), Some(Kind::Simulated));
 }

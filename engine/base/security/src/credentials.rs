@@ -37,7 +37,7 @@ pub(crate) struct Functions {
 }
 
 impl Functions {
-    pub(crate) fn of(mechanism: ScramMechanism) -> Self {
+    pub(crate) fn for_mechanism(mechanism: ScramMechanism) -> Self {
         match mechanism {
             ScramMechanism::Sha256 => Self {
                 hmac: hmac::HMAC_SHA256,
@@ -82,7 +82,7 @@ pub fn salted_password(
     salt: &[u8],
     iterations: NonZeroU32,
 ) -> Secret {
-    Functions::of(mechanism).salted(password, salt, iterations)
+    Functions::for_mechanism(mechanism).salted(password, salt, iterations)
 }
 
 /// Derives a credential from a password. This runs PBKDF2, so it must not be called on a shard's
@@ -94,7 +94,7 @@ pub fn from_password(
     salt: &[u8],
     iterations: NonZeroU32,
 ) -> ScramCredential {
-    let salted = Functions::of(mechanism).salted(password, salt, iterations);
+    let salted = Functions::for_mechanism(mechanism).salted(password, salt, iterations);
     from_salted_password(mechanism, &salted, salt, iterations.get())
 }
 
@@ -107,7 +107,7 @@ pub fn from_salted_password(
     salt: &[u8],
     iterations: u32,
 ) -> ScramCredential {
-    let functions = Functions::of(mechanism);
+    let functions = Functions::for_mechanism(mechanism);
     let client_key = Secret::new(functions.hmac(salted.expose(), b"Client Key"));
     ScramCredential {
         iterations,
@@ -144,12 +144,12 @@ pub fn for_every_mechanism(
 pub fn validate(
     request: &AlterUserScramCredentialsRequest,
 ) -> BTreeMap<String, Result<Vec<CredentialChange>, Rejection>> {
-    let deletions = request.deletions.iter().map(|gone| {
-        let change = known_mechanism(gone.mechanism).map(|mechanism| CredentialChange {
+    let deletions = request.deletions.iter().map(|deletion| {
+        let change = known_mechanism(deletion.mechanism).map(|mechanism| CredentialChange {
             mechanism,
             credential: None,
         });
-        (&gone.name, gone.mechanism, change)
+        (&deletion.name, deletion.mechanism, change)
     });
     let upsertions = request.upsertions.iter().map(|new| {
         let salted = || Secret::new(new.salted_password.expose().to_vec());
@@ -179,7 +179,7 @@ pub fn validate(
         };
         let changes = users.entry(name.clone()).or_insert(Ok(Vec::new()));
         match (changes.as_mut(), change) {
-            (Ok(known), Ok(change)) => known.push(change),
+            (Ok(accepted), Ok(change)) => accepted.push(change),
             (Ok(_), Err(rejection)) => *changes = Err(rejection),
             (Err(_), _) => {}
         }
@@ -194,7 +194,7 @@ fn known_mechanism(number: i8) -> Result<ScramMechanism, Rejection> {
             "passwords are for SCRAM-SHA-256 (1) and SCRAM-SHA-512 (2)",
         )
     };
-    ScramMechanism::from_number(number).ok_or_else(unknown)
+    ScramMechanism::from_code(number).ok_or_else(unknown)
 }
 
 fn check_strength(
@@ -292,7 +292,8 @@ mod tests {
             .enumerate()
         {
             let salt = [at as u8 + 1; SALT_LEN];
-            let salted = Functions::of(change.mechanism).salted(&password, &salt, rounds);
+            let salted =
+                Functions::for_mechanism(change.mechanism).salted(&password, &salt, rounds);
             let credential = from_salted_password(change.mechanism, &salted, &salt, 4_096);
             assert_eq!(change.credential, Some(credential));
         }

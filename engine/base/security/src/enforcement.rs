@@ -170,12 +170,12 @@ impl AccessSetup {
     /// Returns why the cluster must keep a user, or `None` if all users may be deleted.
     #[must_use]
     pub fn last_user(self) -> Option<LastUser> {
-        let (with, without) = (self.with_users(true), self.with_users(false));
+        let (with_users, without_users) = (self.with_users(true), self.with_users(false));
         let admits_anonymous = matches!(self.listeners, Listeners::Anonymous | Listeners::Mixed);
         let is_reachable = admits_anonymous || self.has_other_logins();
-        if with.is_stricter_than(without) {
+        if with_users.is_stricter_than(without_users) {
             Some(LastUser::KeepsClusterClosed)
-        } else if without.enforcement().requires_logins && !is_reachable {
+        } else if without_users.enforcement().requires_logins && !is_reachable {
             Some(LastUser::IsOnlyLogin)
         } else {
             None
@@ -223,9 +223,9 @@ impl AccessSetup {
 
     /// Returns whether this setup has a restriction that `other` lacks.
     fn is_stricter_than(self, other: Self) -> bool {
-        let (own, other) = (self.enforcement(), other.enforcement());
-        own.requires_logins && !other.requires_logins
-            || own.enforces_acls && !other.enforces_acls
-            || !own.trusts_local_callers && other.trusts_local_callers
+        let (current, other) = (self.enforcement(), other.enforcement());
+        current.requires_logins && !other.requires_logins
+            || current.enforces_acls && !other.enforces_acls
+            || !current.trusts_local_callers && other.trusts_local_callers
     }
 }

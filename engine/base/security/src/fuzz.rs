@@ -6,7 +6,7 @@ use millrace_replication::cluster::Cluster;
 use crate::certificate::{PrincipalMapping, distinguished_name, subject};
 use crate::rules::{Host, Policy};
 use crate::sasl::{
-    Decoy, GoodPasswords, JaasUsers, Mechanism, NONCE_LEN, Progress, SaslSettings, Session,
+    Decoy, JaasUsers, Mechanism, NONCE_LEN, PasswordCache, Progress, SaslSettings, Session,
     Verifiers,
 };
 use crate::token::{KeySet, TokenRules, TokenVerifier};
@@ -33,12 +33,12 @@ pub fn login(data: &[u8]) {
     let settings = SaslSettings::new(0);
     let secret = Secret::default();
     let tokens = verifier(KEYS);
-    let by = Verifiers {
+    let verifiers = Verifiers {
         delegation: None,
         settings: &settings,
         users: &Cluster::default(),
         jaas_users: &JaasUsers::default(),
-        passwords: &mut GoodPasswords::new(&secret),
+        passwords: &mut PasswordCache::new(&secret),
         decoy: &Decoy::new(&secret),
         tokens: tokens.as_ref(),
     };
@@ -46,7 +46,7 @@ pub fn login(data: &[u8]) {
     let mut session = Session::new();
     session.handshake(1, mechanism.name(), &Mechanism::ALL);
     for message in messages.split(|byte| *byte == BETWEEN_MESSAGES) {
-        let progress = session.authenticate(now, message, [0; NONCE_LEN], &by);
+        let progress = session.authenticate(now, message, [0; NONCE_LEN], &verifiers);
         // PBKDF2 is too slow for fuzzing and is tested elsewhere.
         if let Progress::Check(_) = progress {
             return;
@@ -107,7 +107,7 @@ fn verifier(keys: &[u8]) -> Option<TokenVerifier> {
         issuer: "i".to_owned(),
         audiences: vec!["a".to_owned()],
         subject_claim: "sub".to_owned(),
-        clock_difference_ms: 30_000,
+        clock_skew_ms: 30_000,
     };
     TokenVerifier::new(rules, KeySet::from_json(keys).ok()?).ok()
 }

@@ -8,7 +8,7 @@ use millrace_replication::cluster::{
 use millrace_wire::{AccessRule, DecidedBy, Explained, RuleFilter, StoredPassword};
 
 use crate::credentials::ITERATIONS;
-use crate::rules::{Explanation, Reason, Remedy, created_acl, filter};
+use crate::rules::{AclFix, Explanation, Reason, created_acl, filter};
 
 /// Converts credentials to their wire form, skipping deletions.
 #[must_use]
@@ -43,7 +43,7 @@ pub fn passwords_from_wire(
 
 fn password_from_wire(stored: StoredPassword) -> Result<CredentialChange, Rejection> {
     let reject = |code, message: String| Err(Rejection::new(code, message));
-    let Some(mechanism) = ScramMechanism::from_number(stored.mechanism) else {
+    let Some(mechanism) = ScramMechanism::from_code(stored.mechanism) else {
         let message = format!("there is no mechanism {}", stored.mechanism);
         return reject(ErrorCode::UnsupportedSaslMechanism, message);
     };
@@ -121,7 +121,7 @@ pub fn permission_from_wire(
     operation: i8,
     resource: i8,
 ) -> Result<(Operation, ResourceType), Rejection> {
-    let right = Operation::from_number(operation).zip(ResourceType::from_number(resource));
+    let right = Operation::from_code(operation).zip(ResourceType::from_code(resource));
     right.ok_or_else(|| {
         let message = format!("there is no operation {operation}, or no resource {resource}");
         Rejection::new(ErrorCode::InvalidRequest, message)
@@ -131,11 +131,11 @@ pub fn permission_from_wire(
 /// Converts an explanation to its wire form. `rules_hold` is true if ACLs are enforced.
 #[must_use]
 pub fn explanation_to_wire(explanation: Explanation, rules_hold: bool) -> Explained {
-    let (mut in_the_way, mut missing) = (Vec::new(), Vec::new());
-    for remedy in &explanation.remedies {
-        match remedy {
-            Remedy::Remove(acl) => in_the_way.push(rule_to_wire(acl)),
-            Remedy::Add(acl) => missing.push(rule_to_wire(acl)),
+    let (mut blocking, mut missing) = (Vec::new(), Vec::new());
+    for fix in &explanation.fixes {
+        match fix {
+            AclFix::Remove(acl) => blocking.push(rule_to_wire(acl)),
+            AclFix::Add(acl) => missing.push(rule_to_wire(acl)),
         }
     }
     Explained {
@@ -147,7 +147,7 @@ pub fn explanation_to_wire(explanation: Explanation, rules_hold: bool) -> Explai
             Reason::NotAllowed => DecidedBy::NoRuleAllows,
             Reason::NoRules => DecidedBy::NoRules,
         },
-        in_the_way,
+        in_the_way: blocking,
         missing,
     }
 }

@@ -86,8 +86,8 @@ mod tests {
         assert_eq!(parsed.to_string(), subject);
         assert_eq!("User:bob".parse(), Ok(Principal::user("bob")));
         assert_eq!(Principal::anonymous().as_str(), "User:ANONYMOUS");
-        for none in ["", "alice", ":alice", "User:"] {
-            assert!(none.parse::<Principal>().is_err(), "{none}");
+        for invalid in ["", "alice", ":alice", "User:"] {
+            assert!(invalid.parse::<Principal>().is_err(), "{invalid}");
         }
     }
 }

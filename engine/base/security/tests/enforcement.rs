@@ -20,8 +20,8 @@ fn setup(words: &str) -> AccessSetup {
     words.split_whitespace().fold(AccessSetup::default(), with)
 }
 
-fn with(mut setup: AccessSetup, word: &str) -> AccessSetup {
-    match word {
+fn with(mut setup: AccessSetup, flag: &str) -> AccessSetup {
+    match flag {
         "auto" => setup.mode = Mode::Auto,
         "open" => setup.mode = Mode::Open,
         "optional" => setup.mode = Mode::Optional,
@@ -45,28 +45,28 @@ fn with(mut setup: AccessSetup, word: &str) -> AccessSetup {
 }
 
 fn all_setups() -> Vec<AccessSetup> {
-    let mut all = Vec::new();
+    let mut setups = Vec::new();
     for mode in ["auto", "open", "optional", "required"] {
         for listeners in "adaptive certificates anonymous mixed authenticated".split(' ') {
-            all.push(setup(&format!("{mode} {listeners}")));
+            setups.push(setup(&format!("{mode} {listeners}")));
         }
     }
     for flag in FLAGS {
-        let more: Vec<_> = all.iter().map(|known| with(*known, flag)).collect();
-        all.extend(more);
+        let extended: Vec<_> = setups.iter().map(|base| with(*base, flag)).collect();
+        setups.extend(extended);
     }
-    all
+    setups
 }
 
 /// Names the restrictions of a setup. `strict` means that local callers are not exempt.
 fn restrictions(setup: AccessSetup) -> Vec<&'static str> {
-    let found = setup.enforcement();
-    let all = [
-        (found.requires_logins, "logins"),
-        (found.enforces_acls, "acls"),
-        (!found.trusts_local_callers, "strict"),
+    let enforcement = setup.enforcement();
+    let flags = [
+        (enforcement.requires_logins, "logins"),
+        (enforcement.enforces_acls, "acls"),
+        (!enforcement.trusts_local_callers, "strict"),
     ];
-    let present = all.into_iter().filter(|(is_present, _)| *is_present);
+    let present = flags.into_iter().filter(|(is_present, _)| *is_present);
     present.map(|(_, name)| name).collect()
 }
 
@@ -117,8 +117,8 @@ fn no_addition_removes_a_restriction() {
     for before in all_setups() {
         for flag in FLAGS {
             let after = restrictions(with(before, flag));
-            let is_kept = restrictions(before).iter().all(|it| after.contains(it));
-            assert!(is_kept, "{flag} opens {before:?}");
+            let is_preserved = restrictions(before).iter().all(|it| after.contains(it));
+            assert!(is_preserved, "{flag} opens {before:?}");
         }
     }
 }
@@ -126,12 +126,12 @@ fn no_addition_removes_a_restriction() {
 #[test]
 fn other_ports_do_not_bypass_listener_security() {
     for setup in all_setups() {
-        let found = setup.enforcement();
+        let enforcement = setup.enforcement();
         if matches!(setup.listeners, Listeners::Mixed | Listeners::Authenticated) {
-            assert!(found.requires_logins, "{setup:?}");
+            assert!(enforcement.requires_logins, "{setup:?}");
         }
         if setup.listeners == Listeners::Authenticated {
-            assert!(!found.trusts_local_callers, "{setup:?}");
+            assert!(!enforcement.trusts_local_callers, "{setup:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use millrace_replication::cluster::{
 };
 use millrace_replication::quorum::Index;
 use millrace_security::Principal;
-use millrace_security::rules::{PermissionCache, Policy, Reason, Remedy, Resource, Rules, Subject};
+use millrace_security::rules::{AclFix, PermissionCache, Policy, Reason, Resource, Rules, Subject};
 
 const ADDRESSES: [&str; 4] = ["10.0.0.1", "::ffff:10.1.2.3", "::1", "192.168.0.1"];
 const HOSTS: [&str; 5] = ["*", "10.0.0.1", "10.0.0.0/8", "0:0:0:0:0:0:0:1", "::/0"];
@@ -18,11 +18,11 @@ const USERS: [&str; 4] = ["User:alice", "User:bob", "User:*", "Group:alice"];
 
 fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
-    let found = Command::CreateCluster {
+    let create = Command::CreateCluster {
         cluster: ClusterId([1; 16]),
         level: ACCESS_CONTROL,
     };
-    cluster.apply(Index(1), &found).unwrap();
+    cluster.apply(Index(1), &create).unwrap();
     cluster
 }
 
@@ -33,7 +33,7 @@ fn change(cluster: &mut Cluster, remove: Vec<AclFilter>, add: Vec<Acl>) {
         .unwrap();
 }
 
-fn with(acls: &[Acl]) -> Cluster {
+fn cluster_with(acls: &[Acl]) -> Cluster {
     let mut cluster = cluster();
     change(&mut cluster, Vec::new(), acls.to_vec());
     cluster
@@ -86,7 +86,7 @@ fn any_acl(random: &mut Rng) -> Acl {
 }
 
 /// Returns whether an ACL's host matches an address, hard-coded for each of [`HOSTS`].
-fn has(host: &str, address: &str) -> bool {
+fn host_matches(host: &str, address: &str) -> bool {
     match host {
         "*" => true,
         "10.0.0.1" => address == "10.0.0.1",
@@ -106,25 +106,25 @@ fn implies(operation: Operation, requested: Operation) -> bool {
 }
 
 /// Evaluates the ACLs by a linear scan. Returns `None` if the resource has no ACL.
-fn plain_loop(
+fn linear_scan(
     acls: &[Acl],
     (user, address): (&str, &str),
     requested: Operation,
     resource: Resource<'_>,
 ) -> Option<bool> {
-    let about = |acl: &&Acl| {
+    let matching = |acl: &&Acl| {
         acl.resource == resource.kind
             && match acl.pattern {
                 PatternType::Literal => acl.name == resource.name || acl.name == "*",
                 PatternType::Prefixed => resource.name.starts_with(&acl.name),
             }
     };
-    let about: Vec<&Acl> = acls.iter().filter(about).collect();
-    if about.is_empty() {
+    let matching: Vec<&Acl> = acls.iter().filter(matching).collect();
+    if matching.is_empty() {
         return None;
     }
-    let for_caller = about.iter().filter(|acl| {
-        (acl.principal == user || acl.principal == "User:*") && has(&acl.host, address)
+    let for_caller = matching.iter().filter(|acl| {
+        (acl.principal == user || acl.principal == "User:*") && host_matches(&acl.host, address)
     });
     let (mut allowed, mut denied) = (false, false);
     for acl in for_caller {
@@ -137,11 +137,11 @@ fn plain_loop(
     Some(allowed && !denied)
 }
 
-fn with_remedies(mut cluster: Cluster, remedies: Vec<Remedy>) -> Rules {
-    for remedy in remedies {
-        match remedy {
-            Remedy::Add(acl) => change(&mut cluster, Vec::new(), vec![acl]),
-            Remedy::Remove(acl) => change(&mut cluster, vec![AclFilter::exactly(&acl)], Vec::new()),
+fn with_fixes(mut cluster: Cluster, fixes: Vec<AclFix>) -> Rules {
+    for fix in fixes {
+        match fix {
+            AclFix::Add(acl) => change(&mut cluster, Vec::new(), vec![acl]),
+            AclFix::Remove(acl) => change(&mut cluster, vec![AclFilter::exact(&acl)], Vec::new()),
         }
     }
     Rules::new(&cluster, Policy::default())
@@ -160,7 +160,7 @@ fn the_index_matches_a_linear_scan() {
             allow_everyone_if_no_acl_found,
             ..Policy::default()
         };
-        let rules = Rules::new(&with(&acls), policy);
+        let rules = Rules::new(&cluster_with(&acls), policy);
         for _ in 0..100 {
             let user = random
                 .choice(["User:alice", "User:bob", "User:carol"])
@@ -177,7 +177,7 @@ fn the_index_matches_a_linear_scan() {
                 principal: &principal,
                 address: address.parse().unwrap(),
             };
-            let expected = plain_loop(&acls, (user, address), operation, resource);
+            let expected = linear_scan(&acls, (user, address), operation, resource);
             let expected = expected.unwrap_or(allow_everyone_if_no_acl_found);
             let verdict = rules.decide(subject, operation, resource);
             assert_eq!(
@@ -191,12 +191,12 @@ fn the_index_matches_a_linear_scan() {
                 denied += 1
             }
 
-            let explained = rules.explain(subject, operation, resource);
-            assert_eq!(explained.is_allowed, expected);
-            assert_eq!(explained.remedies.is_empty(), expected);
+            let explanation = rules.explain(subject, operation, resource);
+            assert_eq!(explanation.is_allowed, expected);
+            assert_eq!(explanation.fixes.is_empty(), expected);
             // The suggested ACL must grant access. This check needs a cluster, so it is sampled.
             if random.u8(..16) == 0 {
-                let repaired = with_remedies(with(&acls), explained.remedies);
+                let repaired = with_fixes(cluster_with(&acls), explanation.fixes);
                 assert!(
                     expected || repaired.allows(subject, operation, resource),
                     "{operation} {resource:?}"
@@ -210,7 +210,7 @@ fn the_index_matches_a_linear_scan() {
 /// Kafka compares hosts and names literally and case-sensitively.
 #[test]
 fn matching_is_case_sensitive() {
-    let rules = with(&[acl(
+    let rules = cluster_with(&[acl(
         Permission::Allow,
         Operation::Read,
         PatternType::Literal,
@@ -240,7 +240,7 @@ fn super_users_are_denied_nothing() {
         super_users: Policy::parse_super_users("User:admin; User:CN=a,O=b;").unwrap(),
         ..Policy::default()
     };
-    let rules = Rules::new(&with(&[deny]), policy.clone());
+    let rules = Rules::new(&cluster_with(&[deny]), policy.clone());
     let address = "10.0.0.1".parse().unwrap();
     for (user, is_super) in [("admin", true), ("CN=a,O=b", true), ("alice", false)] {
         let principal = Principal::user(user);
@@ -280,7 +280,7 @@ fn authorized_operations_match_kafka() {
         super_users: [principal.clone()].into(),
         ..Policy::default()
     };
-    let all = Rules::new(&cluster(), policy);
+    let unrestricted = Rules::new(&cluster(), policy);
     for (resource, bits) in [
         (Resource::topic("t"), 3_576),
         (Resource::CLUSTER, 8_096),
@@ -288,7 +288,7 @@ fn authorized_operations_match_kafka() {
         (Resource::transactional_id("x"), 272),
     ] {
         assert_eq!(
-            all.authorized_operations(subject, resource),
+            unrestricted.authorized_operations(subject, resource),
             bits,
             "{resource:?}"
         );
@@ -303,7 +303,7 @@ fn authorized_operations_match_kafka() {
             "t",
         )
     };
-    let rules = Rules::new(&with(&[reads]), Policy::default());
+    let rules = Rules::new(&cluster_with(&[reads]), Policy::default());
     let bits = rules.authorized_operations(subject, Resource::topic("t"));
     assert_eq!(bits, 1 << 3 | 1 << 8);
 }
@@ -336,9 +336,9 @@ fn write_on_some_topic_is_enough_for_a_producer_id() {
             .iter()
             .map(|(permission, pattern, name)| acl(*permission, Write, *pattern, name));
         let acls: Vec<_> = acls.collect();
-        let rules = Rules::new(&with(&acls), Policy::default());
-        let found = rules.allows_any(subject, Write, ResourceType::Topic);
-        assert_eq!(found, expected, "{acls:#?}");
+        let rules = Rules::new(&cluster_with(&acls), Policy::default());
+        let is_allowed = rules.allows_any(subject, Write, ResourceType::Topic);
+        assert_eq!(is_allowed, expected, "{acls:#?}");
     }
 }
 
@@ -353,15 +353,18 @@ fn explanations_name_the_rule_and_the_command() {
             "app 1",
         )
     };
-    let rules = Rules::new(&with(std::slice::from_ref(&deny)), Policy::default());
+    let rules = Rules::new(
+        &cluster_with(std::slice::from_ref(&deny)),
+        Policy::default(),
+    );
     let principal = Principal::user("alice");
     let subject = Subject {
         principal: &principal,
         address: "10.0.0.1".parse().unwrap(),
     };
-    let explained = rules.explain(subject, Operation::Read, Resource::topic("app 1x"));
-    assert_eq!(explained.reason, Reason::Rule(deny));
-    let commands: Vec<_> = explained.remedies.iter().map(Remedy::to_string).collect();
+    let explanation = rules.explain(subject, Operation::Read, Resource::topic("app 1x"));
+    assert_eq!(explanation.reason, Reason::Rule(deny));
+    let commands: Vec<_> = explanation.fixes.iter().map(AclFix::to_string).collect();
     assert_eq!(
         commands,
         [
@@ -369,9 +372,9 @@ fn explanations_name_the_rule_and_the_command() {
             "--add --allow-principal User:alice --operation Read --topic 'app 1x'",
         ]
     );
-    let explained = rules.explain(subject, Operation::Alter, Resource::CLUSTER);
-    assert_eq!(explained.reason, Reason::NoRules);
-    let command = explained.remedies[0].to_string();
+    let explanation = rules.explain(subject, Operation::Alter, Resource::CLUSTER);
+    assert_eq!(explanation.reason, Reason::NoRules);
+    let command = explanation.fixes[0].to_string();
     assert_eq!(
         command,
         "--add --allow-principal User:alice --operation Alter --cluster"
@@ -392,16 +395,16 @@ fn an_acl_change_clears_cached_decisions() {
         PatternType::Literal,
         "orders",
     );
-    let mut cluster = with(std::slice::from_ref(&allow));
-    let mut remembered = PermissionCache::default();
+    let mut cluster = cluster_with(std::slice::from_ref(&allow));
+    let mut cache = PermissionCache::default();
     let before = Rules::new(&cluster, Policy::default());
     for _ in 0..2 {
-        assert!(remembered.allows(&before, subject, Operation::Write, id, name));
-        assert!(!remembered.allows(&before, subject, Operation::Read, id, name));
+        assert!(cache.allows(&before, subject, Operation::Write, id, name));
+        assert!(!cache.allows(&before, subject, Operation::Read, id, name));
     }
-    change(&mut cluster, vec![AclFilter::exactly(&allow)], Vec::new());
+    change(&mut cluster, vec![AclFilter::exact(&allow)], Vec::new());
     let after = Rules::new(&cluster, Policy::default());
-    assert!(!remembered.allows(&after, subject, Operation::Write, id, name));
+    assert!(!cache.allows(&after, subject, Operation::Write, id, name));
 }
 
 /// A host in a later release's format, which this release cannot parse, fails closed.
@@ -416,17 +419,17 @@ fn unreadable_rules_grant_nothing() {
         host: "zone:a".to_owned(),
         ..acl(permission, Operation::Read, PatternType::Literal, "t")
     };
-    let everywhere = acl(
+    let any_host = acl(
         Permission::Allow,
         Operation::Read,
         PatternType::Literal,
         "t",
     );
     let allows = |acls: &[Acl]| {
-        let rules = Rules::new(&with(acls), Policy::default());
+        let rules = Rules::new(&cluster_with(acls), Policy::default());
         rules.allows(subject, Operation::Read, Resource::topic("t"))
     };
     assert!(!allows(&[from(Permission::Allow)]));
-    assert!(allows(std::slice::from_ref(&everywhere)));
-    assert!(!allows(&[everywhere, from(Permission::Deny)]));
+    assert!(allows(std::slice::from_ref(&any_host)));
+    assert!(!allows(&[any_host, from(Permission::Deny)]));
 }

@@ -18,8 +18,8 @@ use millrace_replication::cluster::{
 use millrace_replication::quorum::Index;
 use millrace_security::credentials::{SALT_LEN, for_every_mechanism};
 use millrace_security::sasl::{
-    Admission, AuthenticateResponse, CloseReason, Decoy, GoodPasswords, JaasUsers, LoginFailure,
-    Mechanism, NONCE_LEN, Progress, SaslSettings, Session, Verifiers,
+    Admission, AuthenticateResponse, CloseReason, Decoy, JaasUsers, LoginFailure, Mechanism,
+    NONCE_LEN, PasswordCache, Progress, SaslSettings, Session, Verifiers,
 };
 use millrace_security::token::{KeySet, TokenRules, TokenVerifier};
 use millrace_security::{Now, Principal, Secret};
@@ -40,7 +40,7 @@ struct Broker {
     settings: SaslSettings,
     users: Cluster,
     jaas_users: JaasUsers,
-    passwords: GoodPasswords,
+    passwords: PasswordCache,
     decoy: Decoy,
     tokens: TokenVerifier,
     issuer: Ed25519KeyPair,
@@ -56,14 +56,14 @@ impl Broker {
             issuer: "issuer".to_owned(),
             audiences: vec!["kafka".to_owned()],
             subject_claim: "sub".to_owned(),
-            clock_difference_ms: 30_000,
+            clock_skew_ms: 30_000,
         };
         let keys = KeySet::from_json(keys.as_bytes()).unwrap();
         let mut broker = Self {
             settings: SaslSettings::new(max_reauth_ms),
             users: Cluster::default(),
             jaas_users: JaasUsers::default(),
-            passwords: GoodPasswords::new(&Secret::from("of the process".to_owned())),
+            passwords: PasswordCache::new(&Secret::from("of the process".to_owned())),
             decoy: Decoy::new(&Secret::from("of the cluster".to_owned())),
             tokens: TokenVerifier::new(rules, keys).unwrap(),
             issuer,
@@ -120,14 +120,17 @@ impl Broker {
         let now = self.now();
         let api = ApiKey::SaslAuthenticate;
         assert_eq!(session.admit(now, api.key(), 2), Admission::Login);
-        let mut by = self.verifiers();
-        match session.authenticate(now, message, [9; NONCE_LEN], &by) {
+        let mut verifiers = self.verifiers();
+        match session.authenticate(now, message, [9; NONCE_LEN], &verifiers) {
             Progress::Response(response) => (response, false),
-            Progress::Check(check) => (session.password_checked(now, check.run(), &mut by), true),
+            Progress::Check(check) => (
+                session.password_checked(now, check.run(), &mut verifiers),
+                true,
+            ),
         }
     }
 
-    fn greet(&self, session: &mut Session, mechanism: Mechanism) {
+    fn handshake(&self, session: &mut Session, mechanism: Mechanism) {
         let api = ApiKey::SaslHandshake;
         assert_eq!(session.admit(self.now(), api.key(), 1), Admission::Login);
         let response = session.handshake(1, mechanism.name(), &Mechanism::ALL);
@@ -140,7 +143,7 @@ impl Broker {
         user: &str,
         password: &str,
     ) -> (AuthenticateResponse, bool) {
-        self.greet(session, Mechanism::Plain);
+        self.handshake(session, Mechanism::Plain);
         self.authenticate(session, format!("\0{user}\0{password}").as_bytes())
     }
 
@@ -151,7 +154,7 @@ impl Broker {
         user: &str,
         password: &str,
     ) -> Result<(), AuthenticateResponse> {
-        self.greet(session, mechanism);
+        self.handshake(session, mechanism);
         let bare = format!(
             "n={},r=clients",
             user.replace('=', "=3D").replace(',', "=2C")
@@ -228,7 +231,7 @@ fn prove(
     let proof: Vec<u8> = client_key
         .iter()
         .zip(signature)
-        .map(|(one, other)| one ^ other)
+        .map(|(byte, other)| byte ^ other)
         .collect();
     let of_broker = mac(&mac(&salted, b"Server Key"), messages.as_bytes());
     let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
@@ -305,13 +308,13 @@ fn verified_passwords_are_cached_until_changed() {
     broker.set_password(ALICE, "new");
     assert_eq!(try_it(&mut broker, PASSWORD), (false, true));
     assert_eq!(try_it(&mut broker, "new"), (true, true));
-    let gone = |mechanism| CredentialChange {
+    let deletion = |mechanism| CredentialChange {
         mechanism,
         credential: None,
     };
     broker.apply(&Command::AlterUser {
         name: ALICE.to_owned(),
-        changes: ScramMechanism::ALL.map(gone).into(),
+        changes: ScramMechanism::ALL.map(deletion).into(),
     });
     assert_eq!(try_it(&mut broker, "new"), (false, true));
 }
@@ -322,7 +325,7 @@ fn a_password_change_during_login_fails_the_login() {
     for mechanism in SCRAM {
         let mut broker = Broker::new(0);
         let mut session = Session::new();
-        broker.greet(&mut session, mechanism);
+        broker.handshake(&mut session, mechanism);
         broker.set_password("bob", "p");
         let (server_first, _) = broker.authenticate(&mut session, b"n,,n=bob,r=clients");
         let (last, _) = prove(mechanism, "n=bob,r=clients", &server_first.auth_bytes, "p");
@@ -333,9 +336,9 @@ fn a_password_change_during_login_fails_the_login() {
     let mut broker = Broker::new(0);
     broker.set_password("bob", "p");
     let (now, mut session) = (broker.now(), Session::new());
-    broker.greet(&mut session, Mechanism::Plain);
-    let by = broker.verifiers();
-    let progress = session.authenticate(now, b"\0bob\0p", [9; NONCE_LEN], &by);
+    broker.handshake(&mut session, Mechanism::Plain);
+    let verifiers = broker.verifiers();
+    let progress = session.authenticate(now, b"\0bob\0p", [9; NONCE_LEN], &verifiers);
     let Progress::Check(check) = progress else {
         panic!("nobody has logged in yet");
     };
@@ -351,7 +354,7 @@ fn a_malformed_message_yields_no_user_name() {
     let claimed = |mechanism, message: &[u8]| {
         let mut session = Session::new();
         assert_eq!(session.claimed(message), None);
-        broker.greet(&mut session, mechanism);
+        broker.handshake(&mut session, mechanism);
         session.claimed(message)
     };
     let plain = |message: &str| claimed(Mechanism::Plain, message.as_bytes());
@@ -379,7 +382,7 @@ fn impersonation_is_rejected() {
         (SCRAM[1], "n,a=admin,n=alice,r=abc"),
     ] {
         let mut session = Session::new();
-        broker.greet(&mut session, mechanism);
+        broker.handshake(&mut session, mechanism);
         let (response, _) = broker.authenticate(&mut session, message.as_bytes());
         assert_eq!(
             rejected(&response),
@@ -389,7 +392,7 @@ fn impersonation_is_rejected() {
     }
     // aiokafka sends its own name as the authorization id.
     let mut session = Session::new();
-    broker.greet(&mut session, Mechanism::Plain);
+    broker.handshake(&mut session, Mechanism::Plain);
     let (response, _) = broker.authenticate(&mut session, b"alice\0alice\0p");
     assert_eq!(response.code, ErrorCode::None);
 }
@@ -412,13 +415,13 @@ fn unauthenticated_clients_reach_only_three_apis() {
     // A newer client retries with a supported version.
     assert_eq!(session.admit(now, versions, 99), Admission::Serve);
     assert_eq!(session.admit(now, versions, 4), Admission::Serve);
-    let again = session.admit(now, versions, 4);
-    assert_eq!(again, Admission::Close(CloseReason::NoLogin));
+    let repeated = session.admit(now, versions, 4);
+    assert_eq!(repeated, Admission::Close(CloseReason::NoLogin));
     let unknown = Session::new().admit(now, 999, 0);
     assert_eq!(unknown, Admission::Close(CloseReason::NoLogin));
     // After the handshake, any request other than SaslAuthenticate closes the connection.
     let mut session = Session::new();
-    broker.greet(&mut session, Mechanism::Plain);
+    broker.handshake(&mut session, Mechanism::Plain);
     let metadata = session.admit(now, ApiKey::Metadata.key(), 12);
     assert_eq!(metadata, Admission::IllegalState { closes: true });
     let after = session.admit(now, ApiKey::SaslAuthenticate.key(), 2);
@@ -457,9 +460,9 @@ fn handshake_version_0_is_followed_by_unframed_messages() {
     broker.authenticate(&mut session, format!("\0{ALICE}\0{PASSWORD}").as_bytes());
     assert_eq!(session.principal(), Some(&Principal::user(ALICE)));
     assert!(!session.expects_unframed());
-    let again = session.handshake(0, "PLAIN", &Mechanism::ALL);
+    let repeated = session.handshake(0, "PLAIN", &Mechanism::ALL);
     assert_eq!(
-        (again.code, again.closes),
+        (repeated.code, repeated.closes),
         (ErrorCode::UnsupportedVersion, true)
     );
 }
@@ -497,7 +500,7 @@ fn jaas_users_log_in_beside_stored_users_or_instead_of_them() {
 #[test]
 fn a_client_authenticated_by_other_means_cannot_log_in() {
     let now = Broker::new(0).now();
-    let mut session = Session::known(Principal::anonymous());
+    let mut session = Session::preauthenticated(Principal::anonymous());
     for api in [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate] {
         let admission = session.admit(now, api.key(), 1);
         assert_eq!(admission, Admission::IllegalState { closes: false });
@@ -542,20 +545,20 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
     assert_eq!(session.admit(broker.now(), fetch, 12), Admission::Serve);
     broker.steady_ms += 2_000;
     let (response, _) = broker.plain(&mut session, "bob", "p");
-    assert_eq!(rejected(&response), Some(&LoginFailure::OtherUser));
+    assert_eq!(rejected(&response), Some(&LoginFailure::UserChanged));
     assert_eq!(session.principal(), None);
 
     let mut session = Session::new();
     broker.plain(&mut session, "bob", "p");
     broker.steady_ms += 2_000;
-    broker.greet(&mut session, SCRAM[0]);
+    broker.handshake(&mut session, SCRAM[0]);
     assert_eq!(
         session.principal(),
         Some(&Principal::user("bob")),
         "until it is decided"
     );
     let (response, _) = broker.authenticate(&mut session, b"n,,n=bob,r=abc");
-    assert_eq!(rejected(&response), Some(&LoginFailure::OtherMechanism));
+    assert_eq!(rejected(&response), Some(&LoginFailure::MechanismChanged));
 }
 
 /// KAFKA-13848: also where no lifetime is configured.
@@ -563,7 +566,7 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
 fn a_session_expires_with_its_token() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
-    broker.greet(&mut session, Mechanism::OauthBearer);
+    broker.handshake(&mut session, Mechanism::OauthBearer);
     let token = broker.token("alice", 60);
     let (response, _) = broker.authenticate(&mut session, &token);
     assert_eq!(
@@ -584,7 +587,7 @@ fn a_session_expires_with_its_token() {
 fn an_invalid_token_gets_an_error_challenge_and_then_fails() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
-    broker.greet(&mut session, Mechanism::OauthBearer);
+    broker.handshake(&mut session, Mechanism::OauthBearer);
     let token = broker.token("alice", -60);
     let (response, _) = broker.authenticate(&mut session, &token);
     assert_eq!(response.code, ErrorCode::None);
@@ -608,15 +611,18 @@ fn a_deleted_user_loses_its_sessions() {
         "it goes on until its lifetime ends"
     );
     assert!(session.is_revoked(&Cluster::default(), |_| true));
-    assert!(!Session::known(Principal::user(ALICE)).is_revoked(&Cluster::default(), |_| true));
+    assert!(
+        !Session::preauthenticated(Principal::user(ALICE))
+            .is_revoked(&Cluster::default(), |_| true)
+    );
 }
 
 #[test]
 fn credentials_are_redacted() {
     let mut broker = Broker::new(0);
     let mut session = Session::new();
-    broker.greet(&mut session, Mechanism::Plain);
-    let by = Verifiers {
+    broker.handshake(&mut session, Mechanism::Plain);
+    let verifiers = Verifiers {
         delegation: None,
         settings: &broker.settings,
         users: &broker.users,
@@ -629,8 +635,8 @@ fn credentials_are_redacted() {
         steady_ms: 0,
         unix_ms: 0,
     };
-    let progress = session.authenticate(now, b"\0alice\0hunter2", [9; NONCE_LEN], &by);
-    let text = format!("{progress:?} {session:?} {by:?}");
+    let progress = session.authenticate(now, b"\0alice\0hunter2", [9; NONCE_LEN], &verifiers);
+    let text = format!("{progress:?} {session:?} {verifiers:?}");
     assert!(
         text.contains("[hidden]") && !text.contains("hunter2"),
         "{text}"

@@ -47,7 +47,7 @@ fn rules() -> TokenRules {
         issuer: "https://issuer.example".to_owned(),
         audiences: vec!["kafka".to_owned()],
         subject_claim: "sub".to_owned(),
-        clock_difference_ms: 30_000,
+        clock_skew_ms: 30_000,
     }
 }
 
@@ -81,7 +81,7 @@ fn each_algorithm_is_checked_with_its_key() {
     for token in [RS256, PS256] {
         let verified = verify(token).unwrap();
         assert_eq!(verified.subject, "alice");
-        assert_eq!(verified.left_ms, 500_000_000_000);
+        assert_eq!(verified.remaining_ms, 500_000_000_000);
         let mut forged = token.replace("ImlzcyI", "ImlzcyJ");
         if forged == token {
             forged = token.replacen('.', ".e", 1);
@@ -111,7 +111,7 @@ fn each_algorithm_is_checked_with_its_key() {
     let verified = verifier(&keys)
         .verify(&Secret::from(token), NOW_MS)
         .unwrap();
-    assert_eq!(verified.left_ms, 60_000);
+    assert_eq!(verified.remaining_ms, 60_000);
 }
 
 /// Returns a key set and a token for each SHA-384 and SHA-512 algorithm, made by OpenSSL.
@@ -182,13 +182,17 @@ fn each_waiver_skips_only_its_own_claim() {
         (issuer, "allow.unverified.audience", "aud", "iss"),
         (audience, "allow.unverified.issuer", "iss", "aud"),
     ] {
-        let all = [
+        let entries = [
             ("jwks.endpoint.url", "file:///keys"),
             expected,
             (waiver, "true"),
         ];
-        let settings =
-            IssuerSettings::parse(|name| all.iter().find(|it| name.ends_with(it.0)).map(|it| it.1));
+        let settings = IssuerSettings::parse(|name| {
+            entries
+                .iter()
+                .find(|it| name.ends_with(it.0))
+                .map(|it| it.1)
+        });
         let keys = KeySet::from_json(keys().to_string().as_bytes()).unwrap();
         let verifier = settings.unwrap().unwrap().verifier(keys);
         let accepts = |claim: &str, value: &Value| {
@@ -240,15 +244,15 @@ fn unsigned_and_hmac_tokens_are_rejected() {
 #[test]
 fn every_claim_is_validated() {
     let header = json!({"alg": "EdDSA", "kid": "ed"});
-    let with = |name: &str, value: Value| {
+    let with_claim = |name: &str, value: Value| {
         let mut claims = claims();
         claims[name] = value;
-        verify(&signed(&header, &claims)).map(|verified| verified.left_ms)
+        verify(&signed(&header, &claims)).map(|verified| verified.remaining_ms)
     };
-    assert_eq!(with("x", Value::Null), Ok(60_000));
+    assert_eq!(with_claim("x", Value::Null), Ok(60_000));
     for name in ["iss", "sub", "iat", "exp"] {
         for value in [Value::Null, json!([]), json!("")] {
-            let missing = with(name, value);
+            let missing = with_claim(name, value);
             assert!(
                 matches!(missing, Err(TokenError::Claim(claim)) if claim == name),
                 "{name}"
@@ -256,23 +260,32 @@ fn every_claim_is_validated() {
         }
     }
     assert_eq!(
-        with("iss", json!("https://issuer.example/")),
+        with_claim("iss", json!("https://issuer.example/")),
         Err(TokenError::Issuer)
     );
     for audience in [Value::Null, json!("kafka2"), json!([]), json!(["a", 7])] {
-        assert_eq!(with("aud", audience), Err(TokenError::Audience));
+        assert_eq!(with_claim("aud", audience), Err(TokenError::Audience));
     }
-    assert_eq!(with("aud", json!(["a", "kafka"])), Ok(60_000));
+    assert_eq!(with_claim("aud", json!(["a", "kafka"])), Ok(60_000));
     // The allowed clock skew is 30 s, which is the remaining lifetime of such a token.
     let now = NOW_MS / 1_000;
-    assert_eq!(with("exp", json!(now)), Ok(30_000));
-    assert_eq!(with("exp", json!(now - 9)), Ok(21_000));
-    assert_eq!(with("exp", json!(now - 30)), Err(TokenError::Expired));
-    assert_eq!(with("iat", json!(now + 30)), Ok(60_000));
-    assert_eq!(with("iat", json!(now + 31)), Err(TokenError::Future));
-    assert_eq!(with("nbf", json!(now + 31)), Err(TokenError::Future));
-    assert_eq!(with("exp", json!(1e300)), Err(TokenError::Claim("exp")));
-    assert_eq!(with("exp", json!(now as f64 + 0.5)), Ok(500));
+    assert_eq!(with_claim("exp", json!(now)), Ok(30_000));
+    assert_eq!(with_claim("exp", json!(now - 9)), Ok(21_000));
+    assert_eq!(with_claim("exp", json!(now - 30)), Err(TokenError::Expired));
+    assert_eq!(with_claim("iat", json!(now + 30)), Ok(60_000));
+    assert_eq!(
+        with_claim("iat", json!(now + 31)),
+        Err(TokenError::NotYetValid)
+    );
+    assert_eq!(
+        with_claim("nbf", json!(now + 31)),
+        Err(TokenError::NotYetValid)
+    );
+    assert_eq!(
+        with_claim("exp", json!(1e300)),
+        Err(TokenError::Claim("exp"))
+    );
+    assert_eq!(with_claim("exp", json!(now as f64 + 0.5)), Ok(500));
 }
 
 #[test]
@@ -297,8 +310,11 @@ fn validation_requires_rules_and_keys() {
         Err(KeySetError::NoneUsable)
     );
     assert_eq!(parse(json!([])), Err(KeySetError::Malformed));
-    let many = vec![json!({}); MAX_KEYS + 1];
-    assert_eq!(parse(json!({ "keys": many })), Err(KeySetError::TooMany));
+    let too_many = vec![json!({}); MAX_KEYS + 1];
+    assert_eq!(
+        parse(json!({ "keys": too_many })),
+        Err(KeySetError::TooMany)
+    );
     for open in [
         TokenRules {
             issuer: String::new(),

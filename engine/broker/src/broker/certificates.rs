@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use millrace_config::config::{Config, KafkaListener, ListenerProtocol};
-use millrace_net::tls::{ClientAuth, TcpIdentity, TlsError, TlsOptions, certificate_ends};
+use millrace_net::tls::{ClientAuth, TcpIdentity, TlsError, TlsOptions, certificate_expiries};
 use millrace_shard::shard::certificates::LoadedCertificates;
 
 use super::StartError;
@@ -54,7 +54,7 @@ impl CertificateLoader {
         let stamps = stamps(config);
         let mut loader = Self {
             config: config.clone(),
-            identity: Identity::of(config)?,
+            identity: Identity::load(config)?,
             ports: Vec::new(),
             ca_expiry: ca_expiry(config),
             rejected: Vec::new(),
@@ -65,7 +65,7 @@ impl CertificateLoader {
                 let (port, source) = (port.title.clone(), Box::new(source));
                 StartError::PortTls { port, source }
             })?;
-            if let Err(error) = identity.check_time() {
+            if let Err(error) = identity.check_validity() {
                 tracing::warn!(%error, "{}: clients will reject the certificate", port.title);
             }
             port.check_host(&identity);
@@ -149,19 +149,19 @@ impl CertificateLoader {
             port.map(|(_, identity)| identity.clone())
         };
         let listeners = 0..self.config.kafka_listeners().len();
-        let mut ends = vec![("server".to_owned(), self.identity.server().end())];
-        ends.extend(self.ca_expiry.map(|end| ("authority".to_owned(), end)));
+        let mut expiries = vec![("server".to_owned(), self.identity.server().end())];
+        expiries.extend(self.ca_expiry.map(|end| ("authority".to_owned(), end)));
         for (port, identity) in &self.ports {
             let ([certificate, ca], end) = (port.labels.clone(), identity.ends());
             if port.options.key.is_some() {
-                ends.push((certificate, end.certificate));
+                expiries.push((certificate, end.certificate));
             }
-            ends.extend(end.authority.map(|end| (ca, end)));
+            expiries.extend(end.authority.map(|end| (ca, end)));
         }
         LoadedCertificates {
             listeners: listeners.map(|index| of_port(Some(index))).collect(),
             http: of_port(None),
-            ends,
+            ends: expiries,
             rejected: self.rejected.clone(),
         }
     }
@@ -185,14 +185,14 @@ impl CertificateLoader {
         let new = self.load_port(port)?;
         let has_changed = old.is_none_or(|old| old.fingerprint() != new.fingerprint());
         if has_changed {
-            new.check_time()?;
+            new.check_validity()?;
         }
         Ok((new, has_changed))
     }
 }
 
 impl TlsPort {
-    fn of_listener(config: &Config, index: usize, listener: KafkaListener) -> Option<Self> {
+    fn for_listener(config: &Config, index: usize, listener: KafkaListener) -> Option<Self> {
         let is_adaptive = listener.protocol == ListenerProtocol::Adaptive;
         if !is_adaptive && !listener.protocol.requires_tls() {
             return None;
@@ -219,7 +219,11 @@ impl TlsPort {
 
     /// Warns if clients that verify host names would reject the certificate.
     fn check_host(&self, identity: &TcpIdentity) {
-        let Some(host) = self.host.as_deref().filter(|host| !identity.covers(host)) else {
+        let Some(host) = self
+            .host
+            .as_deref()
+            .filter(|host| !identity.matches_host(host))
+        else {
             return;
         };
         let fix = match self.options.key {
@@ -237,7 +241,7 @@ impl TlsPort {
 
 fn tls_ports(config: &Config) -> Vec<TlsPort> {
     let listeners = config.kafka_listeners().into_iter().enumerate();
-    let listeners = listeners.filter_map(|(index, it)| TlsPort::of_listener(config, index, it));
+    let listeners = listeners.filter_map(|(index, it)| TlsPort::for_listener(config, index, it));
     let http = config.https().map(|options| TlsPort {
         listener: None,
         title: "http".to_owned(),
@@ -249,11 +253,11 @@ fn tls_ports(config: &Config) -> Vec<TlsPort> {
 }
 
 fn files(config: &Config) -> Vec<PathBuf> {
-    let (own, ports) = (config.own_key(), tls_ports(config));
-    let own = own.iter().flat_map(|key| key.files());
+    let (broker_key, ports) = (config.own_key(), tls_ports(config));
+    let broker_key = broker_key.iter().flat_map(|key| key.files());
     let of_ports = ports.iter().flat_map(|port| port.options.files());
-    let all = own.chain(config.tls_ca.0.as_deref()).chain(of_ports);
-    let mut files: Vec<_> = all.map(Path::to_owned).collect();
+    let paths = broker_key.chain(config.tls_ca.0.as_deref()).chain(of_ports);
+    let mut files: Vec<_> = paths.map(Path::to_owned).collect();
     files.sort();
     files.dedup();
     files
@@ -269,6 +273,6 @@ fn stamps(config: &Config) -> Vec<Option<FileStamp>> {
 
 /// During a CA rotation the file has both CAs, so this is the later expiry.
 fn ca_expiry(config: &Config) -> Option<i64> {
-    let ends = certificate_ends(config.tls_ca.0.as_deref()?).ok()?;
-    ends.into_iter().max()
+    let expiries = certificate_expiries(config.tls_ca.0.as_deref()?).ok()?;
+    expiries.into_iter().max()
 }

@@ -49,20 +49,20 @@ async fn check_direct_io(directory: &DirectoryState, mode: DiskMode) -> Result<(
 
 /// Creates the storage of each directory on its disk.
 pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<DirectoryParts> {
-    let (set, mut all) = (&inputs.directories, Vec::<DirectoryParts>::new());
-    if set.is_several() {
+    let (set, mut all_parts) = (&inputs.directories, Vec::<DirectoryParts>::new());
+    if set.has_multiple() {
         millrace_runtime::reserve_threads(disks.len());
     }
     for ((state, journal), mut disk) in set.all().iter().zip(&inputs.journals).zip(disks) {
         let queue = IoQueue::default();
-        if set.is_several() {
+        if set.has_multiple() {
             disk = disk.with_queue(queue.clone());
         }
-        let storage = match all.first() {
+        let storage = match all_parts.first() {
             None => storage(disk.clone(), &inputs.config, inputs.shards),
             Some(first) => first.storage.sibling(disk.clone(), state.path().to_owned()),
         };
-        all.push(DirectoryParts {
+        all_parts.push(DirectoryParts {
             state: Arc::clone(state),
             disk,
             queue,
@@ -70,12 +70,12 @@ pub(super) fn assemble(inputs: &ShardInputs, disks: Vec<ShardDisk>) -> Vec<Direc
             journal: Arc::clone(journal),
         });
     }
-    all
+    all_parts
 }
 
 /// Returns whether any directory has a partition log.
-pub(super) async fn has_logs(all: &[DirectoryParts]) -> bool {
-    for directory in online(all) {
+pub(super) async fn has_logs(directories: &[DirectoryParts]) -> bool {
+    for directory in online(directories) {
         if directory
             .storage
             .directories()
@@ -89,8 +89,8 @@ pub(super) async fn has_logs(all: &[DirectoryParts]) -> bool {
 }
 
 /// Drains the journals of other shard counts. Must run before any shard opens a log.
-pub(super) async fn drain_journals(all: &[DirectoryParts]) -> Result<(), JournalError> {
-    for directory in online(all) {
+pub(super) async fn drain_journals(directories: &[DirectoryParts]) -> Result<(), JournalError> {
+    for directory in online(directories) {
         let drained = journal::drain_others(&directory.storage, &directory.journal).await;
         drained.or_else(|error| take_offline(directory, error))?;
     }
@@ -100,17 +100,17 @@ pub(super) async fn drain_journals(all: &[DirectoryParts]) -> Result<(), Journal
 /// Opens the shard's journals.
 pub(super) async fn open_journals(
     inputs: &ShardInputs,
-    all: &[DirectoryParts],
+    directories: &[DirectoryParts],
 ) -> Result<(), JournalError> {
-    for directory in online(all) {
+    for directory in online(directories) {
         let opened = journal::open(directory, &inputs.directories, inputs.id, inputs.epoch).await;
         opened.or_else(|error| take_offline(directory, error))?;
     }
     Ok(())
 }
 
-fn online(all: &[DirectoryParts]) -> impl Iterator<Item = &DirectoryParts> {
-    all.iter().filter(|it| it.state.failure().is_none())
+fn online(directories: &[DirectoryParts]) -> impl Iterator<Item = &DirectoryParts> {
+    directories.iter().filter(|it| it.state.failure().is_none())
 }
 
 fn take_offline(directory: &DirectoryParts, error: JournalError) -> Result<(), JournalError> {

@@ -111,7 +111,7 @@ pub enum StartError {
     },
     /// Shard 0, which loads the metadata, failed. It reports the cause separately.
     #[error("shard 0 did not start")]
-    FounderFailed,
+    FirstShardFailed,
 }
 
 impl From<ControllerError> for StartError {

@@ -223,7 +223,7 @@ mod tests {
 
     /// Watches `file`, and returns a function that waits until a check has seen this content.
     fn watch(file: PathBuf) -> impl Fn(&str) {
-        let (send, seen) = flume::unbounded();
+        let (send, events) = flume::unbounded();
         let watch = FileWatch::start(vec![file.clone()], move || {
             let _ = send.send(fs::read_to_string(&file).unwrap_or_default());
             Outcome::Loaded(Duration::from_secs(86_400))
@@ -231,7 +231,7 @@ mod tests {
         let watch = watch.unwrap();
         move |content| {
             let _running = &watch;
-            while seen.recv_timeout(Duration::from_secs(60)).unwrap() != content {}
+            while events.recv_timeout(Duration::from_secs(60)).unwrap() != content {}
         }
     }
 
@@ -239,20 +239,20 @@ mod tests {
     fn every_kind_of_file_replacement_is_detected() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
-        let sees = watch(at("tls/cert"));
-        sees("");
+        let expect_change = watch(at("tls/cert"));
+        expect_change("");
         fs::create_dir(at("tls")).unwrap();
         fs::write(at("tls/cert"), "created").unwrap();
-        sees("created");
+        expect_change("created");
         fs::write(at("tls/cert"), "rewritten").unwrap();
-        sees("rewritten");
+        expect_change("rewritten");
         fs::write(at("new"), "renamed").unwrap();
         fs::rename(at("new"), at("tls/cert")).unwrap();
-        sees("renamed");
+        expect_change("renamed");
         fs::rename(at("tls"), at("old")).unwrap();
         fs::create_dir(at("tls")).unwrap();
         fs::write(at("tls/cert"), "in a new directory").unwrap();
-        sees("in a new directory");
+        expect_change("in a new directory");
     }
 
     #[test]
@@ -260,13 +260,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
         symlink("..data/cert", at("cert")).unwrap();
-        let sees = watch(at("cert"));
+        let expect_change = watch(at("cert"));
         for version in ["..1", "..2", "..3"] {
             fs::create_dir(at(version)).unwrap();
             fs::write(at(version).join("cert"), version).unwrap();
             symlink(version, at("..data_tmp")).unwrap();
             fs::rename(at("..data_tmp"), at("..data")).unwrap();
-            sees(version);
+            expect_change(version);
         }
     }
 

@@ -12,12 +12,12 @@ use millrace_wire::PeerName;
 pub(super) enum Identity {
     /// A cluster member, which also requests certificates from its peers.
     Member(PeerIdentity),
-    Alone(ServerIdentity),
+    Standalone(ServerIdentity),
 }
 
 impl Identity {
     /// Loads the identity from the configured files, or else from the data directory.
-    pub(super) fn of(config: &Config) -> Result<Self, TlsError> {
+    pub(super) fn load(config: &Config) -> Result<Self, TlsError> {
         let standalone = || ServerIdentity::standalone(config.own_key().as_ref(), &config.data_dir);
         let peer = match config.cluster().zip(config.controller_password.as_ref()) {
             Some((cluster, password)) => {
@@ -33,7 +33,7 @@ impl Identity {
             // Clients must not be shown a certificate whose key can be derived.
             Some(peer) if config.derives_peer_keys => Self::Member(peer.presenting(&standalone()?)),
             Some(peer) => Self::Member(peer),
-            None => Self::Alone(standalone()?),
+            None => Self::Standalone(standalone()?),
         })
     }
 
@@ -43,17 +43,17 @@ impl Identity {
     /// # Errors
     /// The new certificate is invalid, expired, or belongs to another broker. Nothing has changed.
     pub(super) fn renew(&self, config: &Config) -> Result<bool, TlsError> {
-        let new = Self::of(config)?;
+        let new = Self::load(config)?;
         // The fingerprint alone would miss a certificate that is presented only over TCP.
         let version = |it: &Self| (it.server().fingerprint(), it.server().end());
         let has_changed = version(&new) != version(self);
         // The certificate in use is not rejected for having expired: there is no alternative.
         if has_changed {
-            new.server().check_time()?;
+            new.server().check_validity()?;
         }
         match (self, &new) {
-            (Self::Member(own), Self::Member(new)) => own.exchange(new),
-            (own, new) => own.server().exchange(new.server()),
+            (Self::Member(current), Self::Member(new)) => current.exchange(new),
+            (current, new) => current.server().exchange(new.server()),
         }
         Ok(has_changed)
     }
@@ -61,14 +61,14 @@ impl Identity {
     pub(super) fn server(&self) -> &ServerIdentity {
         match self {
             Self::Member(peer) => peer.server(),
-            Self::Alone(server) => server,
+            Self::Standalone(server) => server,
         }
     }
 
     pub(super) fn peer(&self) -> Option<&PeerIdentity> {
         match self {
             Self::Member(peer) => Some(peer),
-            Self::Alone(_) => None,
+            Self::Standalone(_) => None,
         }
     }
 }

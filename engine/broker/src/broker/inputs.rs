@@ -17,7 +17,7 @@ use millrace_shard::shard::certificates::LoadedCertificates;
 use millrace_shard::shard::exchange::Mailboxes;
 use millrace_shard::shard::mesh::{self, Message};
 use millrace_shard::shard::quotas::Accounts;
-use millrace_shard::shard::{Switchboard, bound};
+use millrace_shard::shard::{ShardRegistry, apply_catch_up_limits};
 
 use super::StartError;
 use super::identity::Identity;
@@ -39,7 +39,7 @@ pub(super) struct SharedShardInputs {
     /// The audit file.
     pub(super) audit_file: Arc<AuditFile>,
     pub(super) stores: SharedStores,
-    pub(super) dev: Option<Arc<Switchboard>>,
+    pub(super) dev: Option<Arc<ShardRegistry>>,
     pub(super) task_watches: Vec<Arc<TaskWatch>>,
 }
 
@@ -68,7 +68,7 @@ impl SharedShardInputs {
             .unwrap_or_default();
         let mut roles = startup_roles(self.shards, self.controller.clone());
         let throttle = Throttle::new(None, None);
-        bound(&throttle, &self.config);
+        apply_catch_up_limits(&throttle, &self.config);
         let throttle = Arc::new(throttle);
         let journals = self.directories.all().iter();
         let journals: Vec<_> = journals
@@ -120,8 +120,8 @@ impl SharedShardInputs {
 fn startup_roles(shards: ShardCount, identity: ControllerIdentity) -> Vec<StartupRole> {
     let (senders, receivers): (Vec<_>, Vec<_>) =
         (1..shards.get()).map(|_| flume::bounded(1)).unzip();
-    let members = receivers.into_iter().map(StartupRole::Member);
-    std::iter::once(StartupRole::Founder(Box::new(identity), senders))
+    let members = receivers.into_iter().map(StartupRole::Receiver);
+    std::iter::once(StartupRole::Loader(Box::new(identity), senders))
         .chain(members)
         .collect()
 }

@@ -44,7 +44,7 @@ use millrace_shard::shard::exchange::{Exchange, Mailboxes};
 use millrace_shard::shard::mesh::MeshEndpoint;
 use millrace_shard::shard::quotas::Accounts;
 use millrace_shard::shard::services::Services;
-use millrace_shard::shard::{Shard, ShardParts, Switchboard, condition};
+use millrace_shard::shard::{Shard, ShardParts, ShardRegistry, condition};
 use millrace_storage::disk::ShardDisk;
 use millrace_tier::Bucket;
 
@@ -62,7 +62,7 @@ const CLOSE_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(500)
 
 /// Maximum time that shard shutdown waits for pending file deletions. Remaining files are deleted
 /// at the next start.
-const QUIESCENCE: std::time::Duration = std::time::Duration::from_secs(5);
+const QUIESCE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The inputs needed to start a shard.
 pub(crate) struct ShardInputs {
@@ -100,7 +100,7 @@ pub(crate) struct ShardInputs {
     /// The audit file.
     pub(crate) audit_file: Arc<AuditFile>,
     /// Control of the adjustable clock, in `millrace dev`.
-    pub(crate) dev: Option<Arc<Switchboard>>,
+    pub(crate) dev: Option<Arc<ShardRegistry>>,
     /// The slot in which the shard publishes its current task.
     pub(crate) task_watch: Arc<TaskWatch>,
     /// Reports the startup result, once.
@@ -141,9 +141,9 @@ pub(crate) struct InitialMetadata {
 /// A shard's role in loading the metadata at startup.
 pub(crate) enum StartupRole {
     /// Shard 0 loads the metadata and sends it to the other shards.
-    Founder(Box<ControllerIdentity>, Vec<flume::Sender<InitialMetadata>>),
+    Loader(Box<ControllerIdentity>, Vec<flume::Sender<InitialMetadata>>),
     /// Any other shard waits for it.
-    Member(flume::Receiver<InitialMetadata>),
+    Receiver(flume::Receiver<InitialMetadata>),
 }
 
 /// Runs a shard until it stops, on `disks` and `bucket` or else on the configured ones. Calls
@@ -163,7 +163,7 @@ pub(crate) async fn run(
             started(&shard);
             // The send fails only if the starting thread is gone.
             let _ = ready.send(Ok(()));
-            live(shard, endpoint).await
+            serve(shard, endpoint).await
         }
         Err(error) => {
             let _ = ready.send(Err(error));
@@ -184,7 +184,7 @@ async fn start(
     // The metadata log bypasses the queue of its directory.
     let disk = disks[0].clone();
     let directories = directories::assemble(&inputs, disks);
-    let (initial_metadata, controller) = found(&inputs, disk.clone(), &directories).await?;
+    let (initial_metadata, controller) = load_metadata(&inputs, disk.clone(), &directories).await?;
     directories::open_journals(&inputs, &directories).await?;
     let identity = inputs.identity.clone();
     let dev = inputs.dev.clone();
@@ -212,8 +212,8 @@ async fn start(
                     Work::Controller,
                     controller.run(out, publish, measure),
                 ));
-                let watching = condition::watch(Rc::clone(&shard), disk);
-                shard.spawn(named(Work::Controller, watching));
+                let watch_task = condition::watch(Rc::clone(&shard), disk);
+                shard.spawn(named(Work::Controller, watch_task));
             }
         }
     }
@@ -240,7 +240,7 @@ fn compose(
         inputs.produce_mailboxes,
         Rc::clone(&exchange),
     );
-    let shard = Shard::begin(ShardParts {
+    let shard = Shard::build(ShardParts {
         id: inputs.id,
         shards: inputs.shards,
         broker: inputs.broker,
@@ -283,7 +283,7 @@ fn open_to_clients(
     shard: &Rc<Shard>,
     listeners: ShardListeners,
     identity: ServerIdentity,
-    dev: Option<Arc<Switchboard>>,
+    dev: Option<Arc<ShardRegistry>>,
 ) -> Result<ShardEndpoint, StartError> {
     let sockets = match listeners {
         ShardListeners::Sockets(sockets) => sockets,
@@ -333,20 +333,20 @@ fn open_to_clients(
 type ShardController = Controller<DiskMetadataLog<ShardDisk>, ShardTime>;
 
 /// Loads the metadata, or waits until shard 0 has loaded it.
-async fn found(
+async fn load_metadata(
     inputs: &ShardInputs,
     disk: ShardDisk,
     directories: &[DirectoryParts],
 ) -> Result<(InitialMetadata, Option<ShardController>), StartError> {
     match &inputs.startup_role {
-        StartupRole::Member(founder) => {
-            let initial_metadata = across(founder.recv_async()).await;
+        StartupRole::Receiver(receiver) => {
+            let initial_metadata = across(receiver.recv_async()).await;
             Ok((
-                initial_metadata.map_err(|_| StartError::FounderFailed)?,
+                initial_metadata.map_err(|_| StartError::FirstShardFailed)?,
                 None,
             ))
         }
-        StartupRole::Founder(identity, members) => {
+        StartupRole::Loader(identity, members) => {
             let directory = inputs.config.data_dir.join(METADATA_DIR);
             let controller = Controller::open_on_disk(
                 disk,
@@ -383,7 +383,7 @@ fn connection_limits(shard: &Shard) -> ConnectionLimits {
     }
 }
 
-async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
+async fn serve(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     native::serve(&shard, endpoint.clone());
     shard.maintain();
     coordinator::start(&shard);
@@ -397,6 +397,6 @@ async fn live(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     tracing::debug!(shard = %shard.id(), "stopped serving clients");
     let unwritten = shard.flush().await;
     tracing::debug!(shard = %shard.id(), unwritten, "closed the logs");
-    or(quiesce(), sleep(QUIESCENCE)).await;
+    or(quiesce(), sleep(QUIESCE_TIMEOUT)).await;
     unwritten
 }

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use millrace_model::ErrorCode;
 use millrace_operations::operations::topics::{self, NewTopic, Placement};
-use millrace_operations::operations::{Caller, Intent, until_secured};
+use millrace_operations::operations::{Caller, Intent, wait_until_secured};
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
 
 /// Delay between attempts to create a topic while the cluster is not ready for it.
-const CREATE_PAUSE: Duration = Duration::from_millis(500);
+const CREATE_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Resolves once all shards serve clients. A standalone broker has also created the configured
 /// topics by then. A cluster member creates them afterwards, because it may need further brokers.
 pub(crate) async fn open(shard: Rc<Shard>) {
-    let secured = async |shard: Rc<Shard>| until_secured(&shard).await;
+    let secured = async |shard: Rc<Shard>| wait_until_secured(&shard).await;
     // A shard fails to answer only if the broker is stopping.
     let _ = shard.on_all(secured).await;
     create_topics(shard).await;
@@ -24,14 +24,14 @@ pub(crate) async fn open(shard: Rc<Shard>) {
 
 /// Creates the topics of `bootstrap.topics` that do not exist yet.
 async fn create_topics(shard: Rc<Shard>) {
-    for wanted in &shard.config().create_topics.0 {
-        let policy = wanted.cleanup_policy.clone();
+    for bootstrap_topic in &shard.config().create_topics.0 {
+        let policy = bootstrap_topic.cleanup_policy.clone();
         let policy = policy.map(|policy| ("cleanup.policy".to_owned(), policy));
         let topic = NewTopic {
-            name: wanted.name.clone(),
-            placement: Placement::Counted {
-                partitions: Some(wanted.partitions.get()),
-                replication: Some(usize::from(wanted.replicas.get())),
+            name: bootstrap_topic.name.clone(),
+            placement: Placement::Automatic {
+                partitions: Some(bootstrap_topic.partitions.get()),
+                replication: Some(usize::from(bootstrap_topic.replicas.get())),
             },
             settings: policy.into_iter().collect(),
         };
@@ -46,8 +46,8 @@ async fn create_topics(shard: Rc<Shard>) {
 async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
     let caller = Caller::of_broker(shard.broker(), shard.audit());
     let (name, mut has_logged) = (topic.name.as_str(), false);
-    while shard.metadata().cluster().topic_named(name).is_none() {
-        let Err(rejection) = topics::create(&shard, &caller, topic.clone(), Intent::Make).await
+    while shard.metadata().cluster().topic_by_name(name).is_none() {
+        let Err(rejection) = topics::create(&shard, &caller, topic.clone(), Intent::Apply).await
         else {
             return;
         };
@@ -63,7 +63,7 @@ async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
                         "waiting to create a configured topic"
                     );
                 }
-                sleep(CREATE_PAUSE).await;
+                sleep(CREATE_BACKOFF).await;
             }
             _ => {
                 tracing::error!(

@@ -42,7 +42,7 @@ impl StartupInfo {
         })?;
         Ok(Self {
             cluster_id,
-            clean_from: data_dir.clean_from(),
+            clean_from: data_dir.previous_broker_epoch(),
             shards,
             endpoints,
             incarnation: random_incarnation().map_err(StartError::Random)?,
@@ -66,7 +66,7 @@ pub(super) fn controller_identity(config: &Config, startup: &StartupInfo) -> Con
             session_timeout_ms: millis(config.broker_session_timeout),
         },
         heartbeat_interval_ms: millis(config.broker_heartbeat_interval),
-        ..ControllerIdentity::alone(
+        ..ControllerIdentity::standalone(
             BrokerId(config.node_id),
             startup.cluster_id,
             startup.incarnation,

@@ -100,8 +100,8 @@ impl CertificateReloader {
         if self.loader.is_outdated() || !self.loader.rejected().is_empty() {
             self.reload(Trigger::File);
         }
-        let ends = self.loader.for_shards().ends;
-        let next = self.expiries.check(ends, clock::timestamp().0 / 1000);
+        let expiries = self.loader.for_shards().ends;
+        let next = self.expiries.check(expiries, clock::timestamp().0 / 1000);
         match self.loader.rejected().is_empty() {
             true => Outcome::Loaded(next),
             false => Outcome::Failed,

@@ -83,13 +83,13 @@ impl RunningBroker {
         })
     }
 
-    /// Completes startup in the background ([`opening::open`]) and then calls `then` on shard 0.
-    pub(crate) fn once_open(&self, then: impl FnOnce() + Send + 'static) {
+    /// Completes startup in the background ([`opening::open`]) and then calls `callback` on shard 0.
+    pub(crate) fn once_open(&self, callback: impl FnOnce() + Send + 'static) {
         let open = move |shard: &Rc<Shard>| {
             let opening = opening::open(Rc::clone(shard));
             shard.spawn(async move {
                 opening.await;
-                then();
+                callback();
             });
         };
         if let Some(inbox) = self.inboxes.first() {
@@ -122,16 +122,16 @@ impl RunningBroker {
     /// Returns the changed settings that have no effect because a dynamic setting overrides them.
     pub fn reconfigure(&self, config: &Config) -> Vec<&'static str> {
         self.renewal.reconfigure(config);
-        let mut outranked = Vec::new();
+        let mut overridden = Vec::new();
         for inbox in &self.inboxes {
             let config = config.clone();
             // Ignoring a missing reply is safe: the broker stops if a shard has exited.
             let result = round_trip_blocking(inbox, |reply| {
                 Message::Work(Box::new(move |shard| reply.send(shard.reconfigure(config))))
             });
-            outranked = result.unwrap_or_default();
+            overridden = result.unwrap_or_default();
         }
-        outranked
+        overridden
     }
 
     /// Opens the audit file named in `config`. Reopens it if it is already open, because it may
@@ -143,12 +143,16 @@ impl RunningBroker {
     }
 
     /// Records a change caused by SIGHUP in the audit file.
-    pub(crate) fn changed_by_signal(&self, change_kind: ChangeKind, what: &dyn std::fmt::Display) {
+    pub(crate) fn audit_signal_change(
+        &self,
+        change_kind: ChangeKind,
+        description: &dyn std::fmt::Display,
+    ) {
         let origin = Origin {
             protocol: Some("signal"),
             ..Origin::default()
         };
-        self.audit_file.changed(origin, change_kind, what);
+        self.audit_file.changed(origin, change_kind, description);
     }
 
     /// Shuts down cleanly: transfers leadership where possible, stops accepting requests, completes

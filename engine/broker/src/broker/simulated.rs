@@ -102,7 +102,7 @@ pub struct SimulatedBroker {
     inboxes: Vec<flume::Sender<Message>>,
     ready: Ready,
     /// The results of the shard tasks.
-    ends: Vec<Outcome<usize>>,
+    outcomes: Vec<Outcome<usize>>,
     served: Cell<usize>,
     /// The shards that have started.
     shards: Rc<RefCell<Vec<Weak<Shard>>>>,
@@ -163,14 +163,14 @@ impl SimulatedBroker {
             let shards = Rc::clone(&shards);
             let started = move |shard: &Rc<Shard>| shards.borrow_mut().push(Rc::downgrade(shard));
             let bucket = setup.bucket.clone();
-            let living = async move { life::run(inputs, Some(disks), bucket, started).await };
-            world.start(process, shard, living)
+            let shard_task = async move { life::run(inputs, Some(disks), bucket, started).await };
+            world.start(process, shard, shard_task)
         };
-        let ends = all_inputs.into_iter().map(begin).collect();
+        let outcomes = all_inputs.into_iter().map(begin).collect();
         Self {
             inboxes,
             ready,
-            ends,
+            outcomes,
             served: Cell::new(0),
             shards,
         }
@@ -180,21 +180,21 @@ impl SimulatedBroker {
     /// broker and works while it is paused.
     #[must_use]
     pub fn replicas(&self, topic: &str) -> Vec<ReplicaView> {
-        let mut all = Vec::new();
+        let mut replicas = Vec::new();
         for shard in self.shards.borrow().iter().filter_map(Weak::upgrade) {
             let cluster = shard.metadata().cluster();
             let logs = cluster
-                .topic_named(topic)
+                .topic_by_name(topic)
                 .into_iter()
                 .flat_map(|it| it.logs());
-            let own = logs.filter(|(log, _)| shard.owns(*log));
-            let own = own.flat_map(|(log, state)| {
+            let owned = logs.filter(|(log, _)| shard.owns(*log));
+            let owned = owned.flat_map(|(log, state)| {
                 cluster
                     .companions(log.topic)
                     .logs(log)
                     .map(move |log| (log, state))
             });
-            all.extend(own.map(|(log, state)| {
+            replicas.extend(owned.map(|(log, state)| {
                 ReplicaView {
                     log,
                     state: state.clone(),
@@ -210,7 +210,7 @@ impl SimulatedBroker {
                 }
             }));
         }
-        all
+        replicas
     }
 
     /// Returns the memory that reads from the object store use.
@@ -228,18 +228,18 @@ impl SimulatedBroker {
     ///
     /// # Errors
     /// A shard failed to start.
-    pub fn serves(&self) -> Result<bool, StartError> {
+    pub fn is_serving(&self) -> Result<bool, StartError> {
         for ready in self.ready.try_iter() {
             ready?;
             self.served.set(self.served.get() + 1);
         }
-        Ok(self.served.get() == self.ends.len())
+        Ok(self.served.get() == self.outcomes.len())
     }
 
     /// Returns whether all shards have exited after a stop request.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.ends.iter().all(Outcome::has_result)
+        self.outcomes.iter().all(Outcome::has_result)
     }
 
     /// Spawns a task in the broker's process that checks whether any log rejects writes until a
@@ -305,6 +305,6 @@ impl SimulatedBroker {
 fn durable_end(shard: &Shard, log: LogId) -> Option<Offset> {
     let partition = shard.open_partition(log)?;
     let log = partition.log();
-    let is_sound = matches!(log.latched(), None | Some(Latch::Full)) && !log.has_damage();
-    is_sound.then(|| log.durable_end())
+    let is_healthy = matches!(log.latch_reason(), None | Some(Latch::Full)) && !log.has_damage();
+    is_healthy.then(|| log.durable_end())
 }

@@ -51,9 +51,9 @@ impl Sockets {
             http: None,
         };
         let listeners = config.kafka_listeners();
-        let all: Vec<_> = listeners.iter().flat_map(|it| it.bind.clone()).collect();
+        let all_addresses: Vec<_> = listeners.iter().flat_map(|it| it.bind.clone()).collect();
         for listener in listeners {
-            sockets.bind_listener(listener, &all, shards)?;
+            sockets.bind_listener(listener, &all_addresses, shards)?;
         }
         if let Some(addr) = config.http.0 {
             let group = bind_tcp_group(addr, ShardCount::MIN).map_err(StartError::Http)?;
@@ -63,11 +63,11 @@ impl Sockets {
         Ok(sockets)
     }
 
-    /// Binds a listener on every shard. `all` has the addresses of all listeners.
+    /// Binds a listener on every shard. `all_addresses` has the addresses of all listeners.
     fn bind_listener(
         &mut self,
         settings: KafkaListener,
-        all: &[SocketAddr],
+        all_addresses: &[SocketAddr],
         shards: ShardCount,
     ) -> Result<(), StartError> {
         let (index, mut first) = (self.addresses.kafka.len(), None);
@@ -76,7 +76,7 @@ impl Sockets {
                 other.port() == address.port() && other.is_ipv4() != address.is_ipv4()
             };
             // A wildcard address serves both IP versions, unless the other one is configured too.
-            let group = match address.port() != 0 && all.iter().any(shares_port) {
+            let group = match address.port() != 0 && all_addresses.iter().any(shares_port) {
                 true => TcpGroup::bind_one_family(address, shards),
                 false => bind_tcp_group(address, shards),
             };

@@ -9,7 +9,7 @@ use millrace_config::config::{Config, StoreConfig, StoreCredentials, StoreEncryp
 use millrace_model::ShardCount;
 use millrace_runtime::across;
 use millrace_shard::shard::tiering::stores::{StoreQuotas, Stores};
-use millrace_tier::{Bucket, Condition, Listed, Object, Pending, Priority, Version};
+use millrace_tier::{Bucket, Condition, Listing, Object, Pending, Priority, Version};
 
 use super::StartError;
 
@@ -48,20 +48,20 @@ impl SharedStores {
         Ok((shared, Some(threads)))
     }
 
-    /// Returns a shard's handles. The simulator supplies the cluster's store as `own`.
-    pub(super) fn for_shard(self, mut own: Option<Rc<dyn Bucket>>) -> Stores {
+    /// Returns a shard's handles. The simulator supplies the cluster's store as `primary`.
+    pub(super) fn for_shard(self, mut primary: Option<Rc<dyn Bucket>>) -> Stores {
         let Self { stores, quotas } = self;
         let mut sources = Vec::new();
         for store in &stores {
             let bucket: Rc<dyn Bucket> = Rc::new(WakingStore(store.clone()));
             match store.status().name {
-                None => own = Some(bucket),
+                None => primary = Some(bucket),
                 Some(name) => sources.push((name, bucket)),
             }
         }
         let statuses = Box::new(move || stores.iter().map(Store::status).collect());
         Stores {
-            own,
+            own: primary,
             sources,
             statuses,
             quotas,
@@ -109,7 +109,7 @@ impl Bucket for WakingStore {
         Box::pin(across(self.0.get(key, range, priority)))
     }
 
-    fn list(&self, directory: &str) -> Pending<Listed> {
+    fn list(&self, directory: &str) -> Pending<Listing> {
         Box::pin(across(self.0.list(directory)))
     }
 

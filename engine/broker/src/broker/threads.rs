@@ -29,13 +29,13 @@ impl Threads {
     ) -> Result<(), StartError> {
         for inputs in all_inputs {
             let id = inputs.id;
-            let how = Start {
+            let options = Start {
                 name: format!("shard-{id}"),
                 core: cores.map(|cores| cores[usize::from(id.0) % cores.len()]),
                 kind,
             };
             let (alive, ended) = flume::bounded(0);
-            let started = millrace_runtime::start(&how, move || async move {
+            let started = millrace_runtime::start(&options, move || async move {
                 SHARD.set(Some(id));
                 let _alive: flume::Sender<Infallible> = alive;
                 if let Err(error) = slice::shorten() {

@@ -44,7 +44,7 @@ impl Directory {
     /// The directory cannot be created. The error includes the path.
     pub(super) fn create() -> io::Result<Self> {
         let paths = [PathBuf::from(IN_MEMORY), std::env::temp_dir()];
-        paths.iter().for_each(|path| remove_left_over(path));
+        paths.iter().for_each(|path| remove_stale(path));
         let has_room = |path: &Path| {
             file_system::space(path).is_ok_and(|space| space.usable >= MIN_FREE_SPACE)
         };
@@ -106,22 +106,22 @@ fn lock(path: &Path) -> Option<File> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock | TryLockError::Error(_)) => return None,
     }
-    let (locked, named) = (directory.metadata().ok()?, fs::symlink_metadata(path).ok()?);
-    ((locked.dev(), locked.ino()) == (named.dev(), named.ino())).then_some(directory)
+    let (locked, at_path) = (directory.metadata().ok()?, fs::symlink_metadata(path).ok()?);
+    ((locked.dev(), locked.ino()) == (at_path.dev(), at_path.ino())).then_some(directory)
 }
 
-fn remove_left_over(path: &Path) {
+fn remove_stale(path: &Path) {
     let Ok(entries) = fs::read_dir(path) else {
         return;
     };
     // SAFETY: the call takes no arguments and cannot fail.
     let user = unsafe { libc::geteuid() };
     for entry in entries.flatten() {
-        let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
+        let is_dev_directory = entry.file_name().to_string_lossy().starts_with(PREFIX)
             && entry
                 .metadata()
-                .is_ok_and(|known| known.is_dir() && known.uid() == user);
-        if is_ours && let Some(_lock) = lock(&entry.path()) {
+                .is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user);
+        if is_dev_directory && let Some(_lock) = lock(&entry.path()) {
             // On failure, the next process tries again.
             let _ = fs::remove_dir_all(entry.path());
         }
@@ -143,7 +143,7 @@ mod tests {
         }
         fs::write(name("millrace-dev-file"), "").unwrap();
         std::os::unix::fs::symlink(name("else"), name("millrace-dev-link")).unwrap();
-        remove_left_over(location.path());
+        remove_stale(location.path());
         assert!(!name("millrace-dev-1-0").exists());
         for path in [
             "millrace-data",

@@ -30,19 +30,19 @@ use millrace_http_server::otlp;
 use millrace_model::BrokerId;
 use millrace_operations::operations::topics::NewTopic;
 use millrace_operations::operations::{
-    Caller, Intent, awaited_security, is_secured, topics as of_topics,
+    Caller, Intent, is_secured, missing_security, topics as of_topics,
 };
 use millrace_replication::cluster::BrokerState;
 use millrace_runtime::sleep;
 use millrace_shard::clock;
-use millrace_shard::shard::{Shard, Switchboard};
+use millrace_shard::shard::{Shard, ShardRegistry};
 use serde::Serialize;
 
 use crate::broker::{Broker, RunningBroker, StartError, opening};
 use directory::Directory;
 
 /// Number of attempts to start a cluster if another process takes one of its ports.
-const STARTS: u32 = 5;
+const START_ATTEMPTS: u32 = 5;
 
 /// Timeout for the cluster to form.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,15 +94,15 @@ struct ReadyLine {
 /// # Errors
 /// [`Failure`]. No broker or directory is left behind.
 pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), Failure> {
-    let of_several = settings::DEFAULTS_OF_SEVERAL
+    let cluster_defaults = settings::CLUSTER_DEFAULTS
         .iter()
         .filter(|_| options.nodes > 1);
-    let defaults = settings::DEFAULTS.iter().chain(of_several).copied();
+    let defaults = settings::DEFAULTS.iter().chain(cluster_defaults).copied();
     let layers = invocation.layers_over(defaults).map_err(misconfigured)?;
     let effective = layers.clone().build().map_err(misconfigured)?;
     settings::check(&effective, options.nodes).map_err(misconfigured)?;
     otlp::check(&effective.config).map_err(misconfigured)?;
-    let topics = wanted_topics(options).map_err(misconfigured)?;
+    let topics = requested_topics(options).map_err(misconfigured)?;
     let (sender, ended) = flume::unbounded();
     let signal_sender = sender.clone();
     let notify = move |_| {
@@ -116,7 +116,7 @@ pub(crate) fn run(invocation: &Invocation, options: &DevOptions) -> Result<(), F
     logging::start(&effective);
     checks::raise_limits();
     if options.clock == DevClock::Manual {
-        clock::stop();
+        clock::freeze();
     }
     let directory = Directory::create().map_err(unfit)?;
     let brokers = Brokers::start(&layers, &effective, options.nodes, directory.path())?;
@@ -156,17 +156,17 @@ fn wait_for_end_of_input() {
     }
 }
 
-fn wanted_topics(options: &DevOptions) -> Result<Vec<NewTopic>, String> {
-    let mut wanted = Vec::new();
+fn requested_topics(options: &DevOptions) -> Result<Vec<NewTopic>, String> {
+    let mut requested = Vec::new();
     if let Some(path) = &options.topics {
         let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| in_file(&error))?;
-        wanted = topics::parse_lines(&text).map_err(|error| in_file(&error))?;
+        requested = topics::parse_lines(&text).map_err(|error| in_file(&error))?;
     }
     for topic in &options.topic {
-        wanted.push(topics::parse(topic)?);
+        requested.push(topics::parse(topic)?);
     }
-    Ok(wanted)
+    Ok(requested)
 }
 
 /// The brokers of this process.
@@ -190,7 +190,7 @@ impl Brokers {
             attempt += 1;
             let path = directory.join(attempt.to_string());
             match cluster(layers, effective, nodes, &path) {
-                Err(DevStartError::Start(StartError::Bind(_))) if attempt < STARTS => {}
+                Err(DevStartError::Start(StartError::Bind(_))) if attempt < START_ATTEMPTS => {}
                 outcome => return outcome.map(Self).map_err(DevStartError::into_failure),
             }
         }
@@ -208,7 +208,7 @@ impl Brokers {
             }
             let secured = |shard: Rc<Shard>| async move {
                 wait_for_condition(Rc::clone(&shard), is_secured).await;
-                awaited_security(&shard)
+                missing_security(&shard)
             };
             if let Some(awaited) = broker.on_first_shard(secured).flatten() {
                 return Err(unfit(awaited));
@@ -222,11 +222,13 @@ impl Brokers {
             .map_err(misconfigured)?;
         for broker in &self.0[1..] {
             let names = names.clone();
-            let knows = move |shard: &Shard| {
+            let has_topics = move |shard: &Shard| {
                 let cluster = shard.metadata().cluster();
-                names.iter().all(|name| cluster.topic_named(name).is_some())
+                names
+                    .iter()
+                    .all(|name| cluster.topic_by_name(name).is_some())
             };
-            broker.on_first_shard(move |shard| wait_for_condition(shard, knows));
+            broker.on_first_shard(move |shard| wait_for_condition(shard, has_topics));
         }
         Ok(())
     }
@@ -238,17 +240,21 @@ impl Brokers {
             http: broker.http(),
             quic: broker.quic(),
         });
-        let all: Vec<Addresses> = addresses.collect();
-        let first = all[0];
+        let all_addresses: Vec<Addresses> = addresses.collect();
+        let first = all_addresses[0];
         let line = ReadyLine {
             first,
             pid: std::process::id(),
             version: env!("CARGO_PKG_VERSION"),
-            brokers: if all.len() > 1 { all } else { Vec::new() },
+            brokers: if all_addresses.len() > 1 {
+                all_addresses
+            } else {
+                Vec::new()
+            },
         };
         print_json(&line);
         if io::stdin().is_terminal() {
-            let _ = io::stderr().write_all(for_people(first, scheme).as_bytes());
+            let _ = io::stderr().write_all(human_readable(first, scheme).as_bytes());
         }
     }
 }
@@ -263,7 +269,7 @@ pub(crate) fn print_json(line: &impl Serialize) {
     let _ = output.flush();
 }
 
-fn for_people(Addresses { kafka, http, quic }: Addresses, scheme: &str) -> String {
+fn human_readable(Addresses { kafka, http, quic }: Addresses, scheme: &str) -> String {
     let kafka = kafka.map_or_else(String::new, |kafka| {
         format!("  kafka    bootstrap.servers={kafka}\n")
     });
@@ -295,7 +301,7 @@ impl DevStartError {
 fn start(
     layers: &Layers,
     settings: Vec<(&str, String)>,
-    switchboard: &Arc<Switchboard>,
+    switchboard: &Arc<ShardRegistry>,
 ) -> Result<RunningBroker, DevStartError> {
     let rejected =
         |error: millrace_config::config::ConfigError| DevStartError::Settings(error.to_string());
@@ -324,9 +330,9 @@ fn cluster(
     let switchboard = Arc::default();
     let mut brokers = Vec::new();
     for (node, quic) in (1..).zip(&ports) {
-        let home = location.join(format!("broker-{node}"));
-        std::fs::create_dir(&home).map_err(DevStartError::Files)?;
-        let files = ca.issue(&home, BrokerId(node));
+        let broker_dir = location.join(format!("broker-{node}"));
+        std::fs::create_dir(&broker_dir).map_err(DevStartError::Files)?;
+        let files = ca.issue(&broker_dir, BrokerId(node));
         let files = files.map_err(DevStartError::Files)?;
         // An explicitly configured port applies only to the first broker.
         let listener = |chosen: Listener| match chosen.0 {
@@ -336,7 +342,7 @@ fn cluster(
         };
         let path = |path: &Path| path.display().to_string();
         let mut settings = vec![
-            ("data.dir", path(&home.join("data"))),
+            ("data.dir", path(&broker_dir.join("data"))),
             ("node.id", node.to_string()),
             ("cluster.id", id.to_string()),
             ("controller.quorum.voters", voters.join(",")),
@@ -372,7 +378,7 @@ fn active(shard: &Shard) -> usize {
 
 /// Waits until a condition holds on a shard. Returns `false` on timeout.
 async fn wait_for_condition(shard: Rc<Shard>, is_so: impl Fn(&Shard) -> bool) -> bool {
-    let comes = async {
+    let wait = async {
         shard.joined().wait().await;
         while !is_so(&shard) {
             sleep(POLL_INTERVAL).await;
@@ -383,7 +389,7 @@ async fn wait_for_condition(shard: Rc<Shard>, is_so: impl Fn(&Shard) -> bool) ->
         sleep(FORMATION_TIMEOUT).await;
         false
     };
-    or(comes, too_long).await
+    or(wait, too_long).await
 }
 
 async fn create(shard: Rc<Shard>, topics: Vec<NewTopic>) -> Result<(), String> {
@@ -391,7 +397,7 @@ async fn create(shard: Rc<Shard>, topics: Vec<NewTopic>) -> Result<(), String> {
     for topic in topics {
         let name = topic.name.clone();
         while let Err(rejection) =
-            of_topics::create(&shard, &caller, topic.clone(), Intent::Make).await
+            of_topics::create(&shard, &caller, topic.clone(), Intent::Apply).await
         {
             if !rejection.code.is_retriable() {
                 return Err(format!("topic {name}: {}", rejection.message));

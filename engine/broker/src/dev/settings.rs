@@ -31,13 +31,13 @@ pub(super) const DEFAULTS: &[(&str, &str)] = &[
 
 /// Additional defaults for a cluster. The brokers share a host with the tests, so longer timeouts
 /// keep a broker that waits for CPU from being fenced.
-pub(super) const DEFAULTS_OF_SEVERAL: &[(&str, &str)] = &[
+pub(super) const CLUSTER_DEFAULTS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "6000"),
     ("broker.heartbeat.interval.ms", "500"),
 ];
 
 /// Keys that `millrace dev` sets itself and the user cannot set.
-const ITS_OWN: [&str; 5] = [
+const RESERVED_KEYS: [&str; 5] = [
     "data.dir",
     "node.id",
     "cluster.id",
@@ -46,16 +46,16 @@ const ITS_OWN: [&str; 5] = [
 ];
 
 /// Additional keys that `millrace dev` sets itself for a cluster.
-const ITS_OWN_OF_SEVERAL: [&str; 3] = ["tls.certificate.file", "tls.key.file", "tls.ca.file"];
+const RESERVED_CLUSTER_KEYS: [&str; 3] = ["tls.certificate.file", "tls.key.file", "tls.ca.file"];
 
 /// Rejects settings that `millrace dev` does not support.
 ///
 /// # Errors
 /// A reserved key is set, or a listener is not on loopback. The error is a message for the user.
 pub(super) fn check(effective: &Effective, nodes: u32) -> Result<(), String> {
-    let of_several = ITS_OWN_OF_SEVERAL.iter().filter(|_| nodes > 1);
-    let mut its_own = ITS_OWN.iter().chain(of_several);
-    if let Some(key) = its_own.find(|key| !effective.is_default(key)) {
+    let cluster_keys = RESERVED_CLUSTER_KEYS.iter().filter(|_| nodes > 1);
+    let mut reserved = RESERVED_KEYS.iter().chain(cluster_keys);
+    if let Some(key) = reserved.find(|key| !effective.is_default(key)) {
         return Err(format!(
             "{key} cannot be set here: `millrace dev` stores nothing and chooses this value itself; use `millrace serve`"
         ));
@@ -95,7 +95,7 @@ pub(super) fn free_ports(first: SocketAddr, count: u32) -> std::io::Result<Vec<S
     // Below Linux's ephemeral port range.
     const PORTS: std::ops::Range<u16> = 10_000..32_000;
     const ATTEMPTS: usize = 1_000;
-    let mut held = Vec::new();
+    let mut sockets = Vec::new();
     let mut ports = Vec::new();
     if first.port() != 0 {
         ports.push(first);
@@ -106,7 +106,7 @@ pub(super) fn free_ports(first: SocketAddr, count: u32) -> std::io::Result<Vec<S
         }
         let address = SocketAddr::new(first.ip(), fastrand::u16(PORTS));
         if let Ok(udp) = UdpSocket::bind(address) {
-            held.push(udp);
+            sockets.push(udp);
             ports.push(address);
         }
     }

@@ -8,17 +8,17 @@ use millrace_operations::operations::topics::{NewTopic, Placement};
 /// # Errors
 /// The syntax is invalid. The broker validates the name and settings later.
 pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
-    const FORM: &str =
+    const USAGE: &str =
         "expected a topic such as orders, orders:3 or \"orders:3 retention.ms=1000\"";
     let mut words = text.split_whitespace();
-    let named = words
+    let spec = words
         .next()
-        .ok_or_else(|| format!("a topic without a name; {FORM}"))?;
-    let (name, partitions) = match named.split_once(':') {
-        None => (named, None),
+        .ok_or_else(|| format!("a topic without a name; {USAGE}"))?;
+    let (name, partitions) = match spec.split_once(':') {
+        None => (spec, None),
         Some((name, count)) => {
             let count: Option<u32> = count.parse().ok().filter(|count| *count > 0);
-            let rejected = || format!("`{named}` has an invalid number of partitions; {FORM}");
+            let rejected = || format!("`{spec}` has an invalid number of partitions; {USAGE}");
             (name, Some(count.ok_or_else(rejected)?))
         }
     };
@@ -27,11 +27,11 @@ pub(super) fn parse(text: &str) -> Result<NewTopic, String> {
         Some((key.to_owned(), value.to_owned()))
     };
     let settings = words.map(|word| {
-        setting(word).ok_or_else(|| format!("`{word}` is not a topic setting; {FORM}"))
+        setting(word).ok_or_else(|| format!("`{word}` is not a topic setting; {USAGE}"))
     });
     Ok(NewTopic {
         name: name.to_owned(),
-        placement: Placement::Counted {
+        placement: Placement::Automatic {
             partitions,
             replication: None,
         },
@@ -61,22 +61,22 @@ mod tests {
         let text =
             "# of the shop\n\norders:3 retention.ms=1000 cleanup.policy=compact,delete\n  users\n";
         let topics = parse_lines(text).unwrap();
-        let shown = topics.iter().map(|topic| {
-            let Placement::Counted { partitions, .. } = topic.placement else {
+        let summaries = topics.iter().map(|topic| {
+            let Placement::Automatic { partitions, .. } = topic.placement else {
                 panic!("replicas were chosen")
             };
             (topic.name.as_str(), partitions, topic.settings.len())
         });
-        let shown: Vec<_> = shown.collect();
-        assert_eq!(shown, [("orders", Some(3), 2), ("users", None, 0)]);
+        let summaries: Vec<_> = summaries.collect();
+        assert_eq!(summaries, [("orders", Some(3), 2), ("users", None, 0)]);
         assert_eq!(topics[0].settings[1].1, "compact,delete");
-        for (wrong, expected) in [
+        for (invalid, expected) in [
             ("a\nb:x", "line 2: `b:x` has an invalid number"),
             ("a:0", "`a:0` has an invalid number"),
             ("a:3:2", "`a:3:2` has an invalid number"),
             ("a retention", "`retention` is not a topic setting"),
         ] {
-            let error = parse_lines(wrong).unwrap_err();
+            let error = parse_lines(invalid).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
         assert!(parse("  ").is_err());

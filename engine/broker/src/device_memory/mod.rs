@@ -9,7 +9,7 @@
 //! Instead, each thread owns *chunks* and allocates runs of units from them, lowest address first.
 //! Large buffers use huge-page chunks. Buffers of a few blocks, which hold single records, use
 //! smaller chunks. A shard's buffers are freed on the thread that allocated them. Completely free
-//! chunks are returned to the system, except for a few ([`Class::kept`]), so a thread's memory
+//! chunks are returned to the system, except for a few ([`Class::retained_chunks`]), so a thread's memory
 //! follows its usage. The budgets of the append buffers, the tail pages and the read cache bound
 //! that usage.
 //!
@@ -17,7 +17,7 @@
 //! back it first, which takes ten times as long and stalls the shard for milliseconds. Small
 //! buffers are latency-sensitive and therefore use normal pages, faulted in as they are written. A
 //! thread that will soon need many large buffers can receive chunks prefaulted by another thread
-//! ([`ReadyChunk`], [`stock`]).
+//! ([`PrefaultedChunk`], [`add_prefaulted`]).
 
 mod occupancy;
 
@@ -60,16 +60,16 @@ impl Class {
 
     /// Returns the number of free chunks that a thread retains. Large chunks cover the read-ahead
     /// of one consumer of large responses, and the small ones add up to one large chunk.
-    const fn kept(self) -> usize {
+    const fn retained_chunks(self) -> usize {
         4
     }
 
-    fn with<T>(self, of: impl FnOnce(&mut Chunks) -> T) -> T {
+    fn with<T>(self, action: impl FnOnce(&mut Chunks) -> T) -> T {
         let chunks = match self {
             Self::Small => &SMALL,
             Self::Large => &LARGE,
         };
-        chunks.with(|chunks| of(&mut chunks.borrow_mut()))
+        chunks.with(|chunks| action(&mut chunks.borrow_mut()))
     }
 
     // Not inlined, so that all other allocations go to the system without a stack frame.
@@ -94,13 +94,13 @@ struct Chunks {
     occupancy: Occupancy,
     /// Number of prefaulted chunks not used yet. They are retained in addition to the usual free
     /// chunks.
-    stocked: usize,
+    prefaulted: usize,
 }
 
 thread_local! {
     // Never dropped, because buffers may be freed until the thread exits.
-    static SMALL: ManuallyDrop<RefCell<Chunks>> = const { Chunks::none(Class::Small) };
-    static LARGE: ManuallyDrop<RefCell<Chunks>> = const { Chunks::none(Class::Large) };
+    static SMALL: ManuallyDrop<RefCell<Chunks>> = const { Chunks::empty(Class::Small) };
+    static LARGE: ManuallyDrop<RefCell<Chunks>> = const { Chunks::empty(Class::Large) };
 }
 
 /// Returns the size class and unit count for a device I/O buffer, or `None` for other layouts.
@@ -111,36 +111,36 @@ fn units(layout: Layout) -> Option<(Class, u32)> {
         true => Class::Small,
         false => Class::Large,
     };
-    let is_ours = layout.align() == ALIGN && (ALIGN..=Class::Large.chunk()).contains(&size);
+    let is_pooled = layout.align() == ALIGN && (ALIGN..=Class::Large.chunk()).contains(&size);
     let units = || u32::try_from(size.div_ceil(class.unit()));
-    is_ours.then(|| (class, units().expect("a chunk has about a hundred units")))
+    is_pooled.then(|| (class, units().expect("a chunk has about a hundred units")))
 }
 
 impl Chunks {
-    const fn none(class: Class) -> ManuallyDrop<RefCell<Self>> {
+    const fn empty(class: Class) -> ManuallyDrop<RefCell<Self>> {
         ManuallyDrop::new(RefCell::new(Self {
             class,
             occupancy: Occupancy::new(),
-            stocked: 0,
+            prefaulted: 0,
         }))
     }
 
     fn take(&mut self, count: u32) -> *mut u8 {
         let free = self.occupancy.free();
         let (chunk, at) = match self.occupancy.take(count) {
-            Some(found) => found,
+            Some(run) => run,
             None => {
                 let chunk = map_chunk(self.class);
                 if chunk.is_null() {
                     return chunk;
                 }
                 self.occupancy.add(chunk.expose_provenance());
-                let taken = self.occupancy.take(count);
-                taken.expect("no run is longer than a chunk")
+                let allocated = self.occupancy.take(count);
+                allocated.expect("no run is longer than a chunk")
             }
         };
         if self.occupancy.free() < free {
-            self.stocked = self.stocked.saturating_sub(1);
+            self.prefaulted = self.prefaulted.saturating_sub(1);
         }
         ptr::with_exposed_provenance_mut(chunk + at as usize * self.class.unit())
     }
@@ -163,7 +163,7 @@ impl Chunks {
 
     /// Returns free chunks to the system, except for the retained ones.
     fn unmap_free(&mut self) {
-        while self.occupancy.free() > self.class.kept() + self.stocked {
+        while self.occupancy.free() > self.class.retained_chunks() + self.prefaulted {
             let chunk = self.occupancy.remove_free().expect("a free buffer exists");
             unmap(ptr::with_exposed_provenance_mut(chunk), self.class.chunk());
         }
@@ -173,9 +173,9 @@ impl Chunks {
 /// A prefaulted chunk, backed by a huge page if possible, that can be written without page faults.
 /// Dropping it returns it to the system.
 #[derive(Debug)]
-pub struct ReadyChunk(usize);
+pub struct PrefaultedChunk(usize);
 
-impl ReadyChunk {
+impl PrefaultedChunk {
     /// The chunk size in bytes.
     pub const LEN: usize = Class::Large.chunk();
 
@@ -197,37 +197,38 @@ impl ReadyChunk {
     }
 }
 
-impl Drop for ReadyChunk {
+impl Drop for PrefaultedChunk {
     fn drop(&mut self) {
         unmap(ptr::with_exposed_provenance_mut(self.0), Self::LEN);
     }
 }
 
 /// Adds prefaulted chunks to this thread's pool.
-pub fn stock(chunks: Vec<ReadyChunk>) {
-    Class::Large.with(|held| {
+pub fn add_prefaulted(chunks: Vec<PrefaultedChunk>) {
+    Class::Large.with(|pool| {
         for chunk in chunks {
-            held.occupancy.add(ManuallyDrop::new(chunk).0);
-            held.stocked += 1;
+            pool.occupancy.add(ManuallyDrop::new(chunk).0);
+            pool.prefaulted += 1;
         }
     });
 }
 
 /// Stops retaining this thread's prefaulted chunks. Free chunks beyond the usual few are returned
 /// to the system.
-pub fn clear_stock() {
-    Class::Large.with(|held| {
-        held.stocked = 0;
-        held.unmap_free();
+pub fn release_prefaulted() {
+    Class::Large.with(|pool| {
+        pool.prefaulted = 0;
+        pool.unmap_free();
     });
 }
 
 /// Returns whether this thread will soon need new large chunks. Always `false` if the program uses
 /// another allocator.
 #[must_use]
-pub fn lacks_chunks() -> bool {
-    Class::Large
-        .with(|held| held.occupancy.chunks() > 0 && held.occupancy.free() <= held.class.kept())
+pub fn needs_chunks() -> bool {
+    Class::Large.with(|pool| {
+        pool.occupancy.chunks() > 0 && pool.occupancy.free() <= pool.class.retained_chunks()
+    })
 }
 
 /// Maps a zeroed, aligned chunk. Returns null if the system is out of memory.
@@ -342,7 +343,7 @@ mod tests {
     const UNIT: usize = Class::Large.unit();
     const CHUNK: usize = Class::Large.chunk();
 
-    fn held(class: Class) -> (usize, usize) {
+    fn chunk_counts(class: Class) -> (usize, usize) {
         class.with(|chunks| (chunks.occupancy.chunks(), chunks.occupancy.free()))
     }
 
@@ -360,11 +361,11 @@ mod tests {
 
     #[test]
     fn buffers_do_not_overlap_and_free_chunks_are_released() {
-        deal_out(Class::Large, 60, LARGE_FROM..=CHUNK / 2);
-        deal_out(Class::Small, 900, ALIGN..=LARGE_FROM - 1);
+        allocate(Class::Large, 60, LARGE_FROM..=CHUNK / 2);
+        allocate(Class::Small, 900, ALIGN..=LARGE_FROM - 1);
     }
 
-    fn deal_out(class: Class, max: usize, sizes: std::ops::RangeInclusive<usize>) {
+    fn allocate(class: Class, max: usize, sizes: std::ops::RangeInclusive<usize>) {
         std::thread::spawn(move || {
             let mut random = fastrand::Rng::with_seed(3);
             let mut live: Vec<(*mut u8, Layout, u8)> = Vec::new();
@@ -383,7 +384,10 @@ mod tests {
                 }
             }
             live.into_iter().for_each(check_and_free);
-            assert_eq!(held(class), (class.kept(), class.kept()));
+            assert_eq!(
+                chunk_counts(class),
+                (class.retained_chunks(), class.retained_chunks())
+            );
         })
         .join()
         .unwrap();
@@ -419,7 +423,7 @@ mod tests {
             std::thread::spawn(move || {
                 let large = ptr::with_exposed_provenance_mut(large);
                 DeviceMemory.dealloc(large, layout(5 * UNIT));
-                assert_eq!(held(Class::Large), (0, 0));
+                assert_eq!(chunk_counts(Class::Large), (0, 0));
             })
             .join()
             .unwrap();
@@ -429,29 +433,34 @@ mod tests {
     #[test]
     fn preallocated_chunks_are_used_first_and_released() {
         std::thread::spawn(|| {
-            assert!(!lacks_chunks(), "no buffer has been requested yet");
+            assert!(!needs_chunks(), "no buffer has been requested yet");
             // SAFETY: the layout is not empty.
             let first = unsafe { DeviceMemory.alloc(layout(CHUNK)) };
-            assert!(lacks_chunks());
-            let ready = std::thread::spawn(|| (0..10).map_while(|_| ReadyChunk::new()).collect());
-            stock(ready.join().unwrap());
-            assert_eq!(held(Class::Large), (11, 10));
-            assert!(!lacks_chunks());
+            assert!(needs_chunks());
+            let ready =
+                std::thread::spawn(|| (0..10).map_while(|_| PrefaultedChunk::new()).collect());
+            add_prefaulted(ready.join().unwrap());
+            assert_eq!(chunk_counts(Class::Large), (11, 10));
+            assert!(!needs_chunks());
             let buffers: Vec<_> = (0..8)
                 // SAFETY: as above.
                 .map(|_| unsafe { DeviceMemory.alloc(layout(CHUNK)) })
                 .collect();
-            assert_eq!(held(Class::Large), (11, 2));
+            assert_eq!(chunk_counts(Class::Large), (11, 2));
             for buffer in buffers {
                 // SAFETY: the buffer was allocated by `DeviceMemory` with this layout.
                 unsafe { DeviceMemory.dealloc(buffer, layout(CHUNK)) };
             }
-            assert_eq!(held(Class::Large), (7, 6), "two are left of the stock");
-            clear_stock();
-            assert_eq!(held(Class::Large), (5, 4));
+            assert_eq!(
+                chunk_counts(Class::Large),
+                (7, 6),
+                "two are left of the stock"
+            );
+            release_prefaulted();
+            assert_eq!(chunk_counts(Class::Large), (5, 4));
             // SAFETY: as above.
             unsafe { DeviceMemory.dealloc(first, layout(CHUNK)) };
-            drop(ReadyChunk::new());
+            drop(PrefaultedChunk::new());
         })
         .join()
         .unwrap();

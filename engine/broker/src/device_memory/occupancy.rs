@@ -9,60 +9,64 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const UNITS: usize = u128::BITS as usize;
 
 /// Number of buckets, for runs of 1, 2, 4, ... units up to a whole chunk.
-const LENGTHS: usize = UNITS.ilog2() as usize + 1;
+const BUCKETS: usize = UNITS.ilog2() as usize + 1;
 
 /// Number of chunks examined in the bucket whose runs may or may not be long enough.
-const TRIED: usize = 4;
+const MAX_PROBES: usize = 4;
 
 /// The allocation bitmaps of a set of chunks, indexed by longest free run.
 pub(super) struct Occupancy {
     /// The bitmap of allocated units, by chunk address.
-    taken: BTreeMap<usize, u128>,
+    allocated: BTreeMap<usize, u128>,
     /// Chunks bucketed by their longest free run. Full chunks are in no bucket.
-    with_room: [BTreeSet<usize>; LENGTHS],
+    by_free_run: [BTreeSet<usize>; BUCKETS],
 }
 
 impl Occupancy {
     pub(super) const fn new() -> Self {
         Self {
-            taken: BTreeMap::new(),
-            with_room: [const { BTreeSet::new() }; LENGTHS],
+            allocated: BTreeMap::new(),
+            by_free_run: [const { BTreeSet::new() }; BUCKETS],
         }
     }
 
     /// Returns the number of chunks.
     pub(super) fn chunks(&self) -> usize {
-        self.taken.len()
+        self.allocated.len()
     }
 
     /// Returns the number of completely free chunks.
     pub(super) fn free(&self) -> usize {
-        self.with_room[LENGTHS - 1].len()
+        self.by_free_run[BUCKETS - 1].len()
     }
 
     /// Adds a free chunk.
     pub(super) fn add(&mut self, chunk: usize) {
-        let before = self.taken.insert(chunk, 0);
+        let before = self.allocated.insert(chunk, 0);
         assert!(before.is_none(), "a chunk is added once");
-        self.with_room[LENGTHS - 1].insert(chunk);
+        self.by_free_run[BUCKETS - 1].insert(chunk);
     }
 
     /// Removes the free chunk with the highest address, so that the lower ones stay in use.
     pub(super) fn remove_free(&mut self) -> Option<usize> {
-        let chunk = self.with_room[LENGTHS - 1].pop_last()?;
-        self.taken.remove(&chunk);
+        let chunk = self.by_free_run[BUCKETS - 1].pop_last()?;
+        self.allocated.remove(&chunk);
         Some(chunk)
     }
 
     /// Allocates a run of units from the lowest chunk known to have room, so that the highest
     /// chunks become free.
     pub(super) fn take(&mut self, count: u32) -> Option<(usize, u32)> {
-        let surely = count.next_power_of_two().ilog2() as usize;
-        let perhaps = self.with_room[count.ilog2() as usize].iter().take(TRIED);
-        let fits = |chunk: &&usize| free_run(self.taken[*chunk], count).is_some();
-        let lowest = self.with_room[surely..].iter().filter_map(BTreeSet::first);
-        let chunk = *lowest.chain(perhaps.filter(fits)).min()?;
-        let before = self.taken[&chunk];
+        let fitting_bucket = count.next_power_of_two().ilog2() as usize;
+        let candidates = self.by_free_run[count.ilog2() as usize]
+            .iter()
+            .take(MAX_PROBES);
+        let fits = |chunk: &&usize| free_run(self.allocated[*chunk], count).is_some();
+        let lowest = self.by_free_run[fitting_bucket..]
+            .iter()
+            .filter_map(BTreeSet::first);
+        let chunk = *lowest.chain(candidates.filter(fits)).min()?;
+        let before = self.allocated[&chunk];
         let at = free_run(before, count).expect("the chunk has room");
         self.change(chunk, before, before | ones(count) << at);
         Some((chunk, at))
@@ -70,22 +74,22 @@ impl Occupancy {
 
     /// Frees a run. Returns `None` if the chunk is unknown.
     pub(super) fn give_back(&mut self, chunk: usize, at: u32, count: u32) -> Option<()> {
-        let before = *self.taken.get(&chunk)?;
+        let before = *self.allocated.get(&chunk)?;
         self.change(chunk, before, before & !(ones(count) << at));
         Some(())
     }
 
     fn change(&mut self, chunk: usize, before: u128, after: u128) {
-        self.taken.insert(chunk, after);
+        self.allocated.insert(chunk, after);
         let (old, new) = (longest_run(before), longest_run(after));
         if old == new {
             return;
         }
         if let Some(old) = old {
-            self.with_room[old].remove(&chunk);
+            self.by_free_run[old].remove(&chunk);
         }
         if let Some(new) = new {
-            self.with_room[new].insert(chunk);
+            self.by_free_run[new].insert(chunk);
         }
     }
 }
@@ -95,33 +99,33 @@ const fn ones(count: u32) -> u128 {
     u128::MAX >> (u128::BITS - count)
 }
 
-/// Returns the start of the lowest run of `count` clear bits in `taken`.
-fn free_run(taken: u128, count: u32) -> Option<u32> {
-    let mut starts = !taken;
-    // After each step, a bit is set wherever a free run of length `have` starts.
-    let mut have = 1;
-    while have < count && starts != 0 {
-        let step = have.min(count - have);
+/// Returns the start of the lowest run of `count` clear bits in `allocated`.
+fn free_run(allocated: u128, count: u32) -> Option<u32> {
+    let mut starts = !allocated;
+    // After each step, a bit is set wherever a free run of length `run_len` starts.
+    let mut run_len = 1;
+    while run_len < count && starts != 0 {
+        let step = run_len.min(count - run_len);
         starts &= starts >> step;
-        have += step;
+        run_len += step;
     }
     (starts != 0).then(|| starts.trailing_zeros())
 }
 
-/// Returns the base-2 logarithm of the longest run of clear bits in `taken`, rounded down, or
+/// Returns the base-2 logarithm of the longest run of clear bits in `allocated`, rounded down, or
 /// `None` if all bits are set.
-fn longest_run(taken: u128) -> Option<usize> {
-    let mut starts = !taken;
-    let mut found = None;
-    for length in 0..LENGTHS {
+fn longest_run(allocated: u128) -> Option<usize> {
+    let mut starts = !allocated;
+    let mut longest = None;
+    for length in 0..BUCKETS {
         if starts == 0 {
             break;
         }
-        found = Some(length);
+        longest = Some(length);
         // Keep only the starts of runs twice as long.
         starts &= starts.checked_shr(1 << length).unwrap_or(0);
     }
-    found
+    longest
 }
 
 #[cfg(test)]

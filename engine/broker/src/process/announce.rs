@@ -41,10 +41,10 @@ pub(super) fn kafka_ready_lines(node_id: u32) {
 
 /// Formats the `ready` line, which gives scripts the addresses of the enabled listeners.
 fn ready_line(Listening { quic, kafka, http }: Listening) -> String {
-    let named = |name: &str, address: Option<SocketAddr>| {
+    let labeled = |name: &str, address: Option<SocketAddr>| {
         address.map_or_else(String::new, |address| format!(" {name}={address}"))
     };
-    let (kafka, http) = (named("kafka", kafka), named("http", http));
+    let (kafka, http) = (labeled("kafka", kafka), labeled("http", http));
     format!("ready quic={quic}{kafka}{http}")
 }
 
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use millrace_config::config::Layers;
 
-    fn on(quic: &str) -> Listening {
+    fn listening_on(quic: &str) -> Listening {
         Listening {
             quic: quic.parse().unwrap(),
             kafka: None,
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn the_ready_line_omits_disabled_listeners() {
-        let mut listening = on("127.0.0.1:4000");
+        let mut listening = listening_on("127.0.0.1:4000");
         assert_eq!(ready_line(listening), "ready quic=127.0.0.1:4000");
         listening.http = Some("[::1]:5000".parse().unwrap());
         assert_eq!(
@@ -122,14 +122,17 @@ mod tests {
     #[test]
     fn the_banner_names_the_broker_where_it_is_not_the_default() {
         let config = Layers::default().build().unwrap().config;
-        let mut usual = on("0.0.0.0:9644");
-        usual.kafka = Some("0.0.0.0:9092".parse().unwrap());
-        usual.http = Some("0.0.0.0:9645".parse().unwrap());
-        let usual = banner(&config, usual);
-        assert!(usual.contains("console  http://127.0.0.1:9645/"), "{usual}");
-        assert!(usual.contains("millctl produce hello"), "{usual}");
-        assert!(usual.contains("kcat -b 127.0.0.1:9092 -P"), "{usual}");
-        let other = banner(&config, on("0.0.0.0:4000"));
+        let mut default = listening_on("0.0.0.0:9644");
+        default.kafka = Some("0.0.0.0:9092".parse().unwrap());
+        default.http = Some("0.0.0.0:9645".parse().unwrap());
+        let default = banner(&config, default);
+        assert!(
+            default.contains("console  http://127.0.0.1:9645/"),
+            "{default}"
+        );
+        assert!(default.contains("millctl produce hello"), "{default}");
+        assert!(default.contains("kcat -b 127.0.0.1:9092 -P"), "{default}");
+        let other = banner(&config, listening_on("0.0.0.0:4000"));
         assert!(!other.contains("kcat"), "{other}");
         assert!(
             other.contains("millctl --broker 127.0.0.1:4000 produce hello"),

@@ -14,7 +14,7 @@ use millrace_model::ShardCount;
 use millrace_net::bind_tcp_group;
 
 /// Delay after a failed accept, which repeats while the process has no free file descriptor.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves probes until the process exits. The broker does not need the port, so a failure is only
 /// logged.
@@ -34,7 +34,7 @@ fn spawn(address: SocketAddr) -> io::Result<()> {
         thread.spawn(move || {
             loop {
                 if listener.accept().is_err() {
-                    thread::sleep(PAUSE);
+                    thread::sleep(ACCEPT_BACKOFF);
                 }
             }
         })?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use flume::RecvTimeoutError;
 use millrace_config::config::Config;
 use millrace_config::signals::SignalAction;
-use millrace_operations::operations::awaited_security;
+use millrace_operations::operations::missing_security;
 
 use super::announce::{self, Listening};
 use crate::broker::RunningBroker;
@@ -88,7 +88,7 @@ fn is_ready_before_joining(config: &Config) -> bool {
 
 fn report_wait(broker: &RunningBroker, config: &Config) {
     let state = broker.on_first_shard(|shard| async move {
-        (awaited_security(&shard), shard.joined().raised().is_some())
+        (missing_security(&shard), shard.joined().raised().is_some())
     });
     let Some((Some(awaited), has_joined)) = state else {
         return;

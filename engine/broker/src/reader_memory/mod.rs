@@ -23,15 +23,15 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::mesh::Message;
 use millrace_storage::ReaderMemory as Limits;
 
-use crate::device_memory::{self, ReadyChunk};
+use crate::device_memory::{self, PrefaultedChunk};
 use shares::{Order, ReturnReason, STEP, Shares};
 
 /// The share of the extra memory that the read cache may use, as a divisor. The tail uses whatever
 /// the read cache does not.
-const CACHE_PART: u64 = 4;
+const CACHE_DIVISOR: u64 = 4;
 
 /// The assumed CPU cost of a [`STEP`] until one has been measured.
-const FIRST_COST: Duration = Duration::from_millis(20);
+const INITIAL_COST: Duration = Duration::from_millis(20);
 
 /// A handle to the thread that distributes memory. Dropping it stops the thread.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ enum Event {
         /// The shard's total number of cache misses.
         misses: u64,
         /// Whether the shard needs new chunks for its next large buffers.
-        lacks_chunks: bool,
+        needs_chunks: bool,
     },
     Stop,
 }
@@ -66,15 +66,15 @@ impl ReaderMemory {
         config: &Config,
         inboxes: &[flume::Sender<Message>],
     ) -> io::Result<Option<Self>> {
-        let own = BaseCacheSizes {
+        let base = BaseCacheSizes {
             tail: config.shard_tail_bytes,
             cache: config.shard_cache_bytes,
         };
         let max = match config.reader_memory_bytes {
-            MemorySize::Auto | MemorySize::AutoFrom(_) => u64::MAX,
+            MemorySize::Auto | MemorySize::AutoWithMinimum(_) => u64::MAX,
             MemorySize::Bytes(bytes) => bytes.0,
         };
-        let may_grow = own.tail.is_auto() || own.cache.is_auto();
+        let may_grow = base.tail.is_auto() || base.cache.is_auto();
         if max < STEP || !may_grow {
             return Ok(None);
         }
@@ -85,10 +85,10 @@ impl ReaderMemory {
         }
         let inboxes = inboxes.to_vec();
         let shares = Shares::new(inboxes.len(), max);
-        let kernel = Kernel::this();
+        let kernel = Kernel::current();
         let thread = std::thread::Builder::new().name("reader-memory".to_owned());
         // The thread is not joined: it exits promptly and borrows nothing from the broker.
-        thread.spawn(move || distribute(shares, &kernel, own, &events, &inboxes))?;
+        thread.spawn(move || distribute(shares, &kernel, base, &events, &inboxes))?;
         Ok(Some(Self(sender)))
     }
 }
@@ -114,7 +114,7 @@ fn listen(shard: usize, sender: flume::Sender<Event>) -> Message {
                 let shortage = Event::Shortage {
                     shard,
                     misses: metrics.counter(Counter::CacheMisses) + remote_misses,
-                    lacks_chunks: device_memory::lacks_chunks(),
+                    needs_chunks: device_memory::needs_chunks(),
                 };
                 // The receiver is gone during shutdown.
                 let _ = sender.send(shortage);
@@ -125,12 +125,12 @@ fn listen(shard: usize, sender: flume::Sender<Event>) -> Message {
 fn distribute(
     mut shares: Shares,
     kernel: &Kernel,
-    own: BaseCacheSizes,
+    base: BaseCacheSizes,
     events: &flume::Receiver<Event>,
     inboxes: &[flume::Sender<Message>],
 ) {
     let mut lacks_chunks = vec![false; inboxes.len()];
-    let mut cost = FIRST_COST;
+    let mut cost = INITIAL_COST;
     loop {
         let event = match shares.pause(Instant::now()) {
             Some(pause) => events.recv_timeout(pause),
@@ -140,10 +140,10 @@ fn distribute(
             Ok(Event::Shortage {
                 shard,
                 misses,
-                lacks_chunks: lacks,
+                needs_chunks: shard_needs_chunks,
             }) => {
-                shares.lacks(Instant::now(), shard, misses);
-                lacks_chunks[shard] = lacks;
+                shares.record_shortage(Instant::now(), shard, misses);
+                lacks_chunks[shard] = shard_needs_chunks;
             }
             Err(RecvTimeoutError::Timeout) => {}
             Ok(Event::Stop) | Err(RecvTimeoutError::Disconnected) => return,
@@ -152,7 +152,7 @@ fn distribute(
             tracing::debug!(?order, "memory for readers");
             // This blocks while the shard's inbox is full, when the shard could not apply a change
             // anyway. If the shard has exited, the broker stops.
-            let _ = inboxes[order.shard].send(execute(order, chunks, own));
+            let _ = inboxes[order.shard].send(execute(order, chunks, base));
         };
         for order in shares.handle_sample(Instant::now(), kernel.room(), kernel.waited()) {
             notify(order, Vec::new());
@@ -163,7 +163,7 @@ fn distribute(
             // it grows no faster.
             if lacks_chunks[shard] {
                 let before = thread_time();
-                chunks = ready(STEP);
+                chunks = prefault_chunks(STEP);
                 cost = thread_time().saturating_sub(before);
             }
             notify(shares.grow(Instant::now(), shard, cost), chunks);
@@ -172,27 +172,30 @@ fn distribute(
 }
 
 /// Allocates prefaulted chunks.
-fn ready(bytes: u64) -> Vec<ReadyChunk> {
-    let chunks = bytes / ReadyChunk::LEN as u64;
-    (0..chunks).map_while(|_| ReadyChunk::new()).collect()
+fn prefault_chunks(bytes: u64) -> Vec<PrefaultedChunk> {
+    let chunks = bytes / PrefaultedChunk::LEN as u64;
+    (0..chunks).map_while(|_| PrefaultedChunk::new()).collect()
 }
 
 /// Returns the message that applies an order on a shard.
-fn execute(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Message {
+fn execute(order: Order, chunks: Vec<PrefaultedChunk>, base: BaseCacheSizes) -> Message {
     Message::Work(Box::new(move |shard: &Rc<Shard>| {
-        device_memory::stock(chunks);
+        device_memory::add_prefaulted(chunks);
         shard.metrics().set(Gauge::ReaderMemory, order.bytes);
-        let limits = own.with(order.bytes);
+        let limits = base.with(order.bytes);
         let Some((bytes, reason)) = order.returned else {
             return shard.directories().storage().set_reader_memory(limits);
         };
         shard.metrics().add(counter(reason), bytes);
-        device_memory::clear_stock();
+        device_memory::release_prefaulted();
         // When all extra memory is returned, briefly drop the limits further so that idle logs
         // release their pages too.
         let is_over = order.bytes == 0;
-        let meanwhile = if is_over { own.at_worst() } else { limits };
-        shard.directories().storage().set_reader_memory(meanwhile);
+        let interim_limits = if is_over { base.min_limits() } else { limits };
+        shard
+            .directories()
+            .storage()
+            .set_reader_memory(interim_limits);
         let trimming = Rc::clone(shard);
         shard.spawn(async move {
             let mut time_slice = TimeSlice::default();
@@ -208,9 +211,9 @@ fn execute(order: Order, chunks: Vec<ReadyChunk>, own: BaseCacheSizes) -> Messag
 
 impl BaseCacheSizes {
     /// Returns the smallest limits: the explicit sizes, and zero for `auto`.
-    fn at_worst(self) -> Limits {
-        let set = |own: MemorySize| match own {
-            MemorySize::Auto | MemorySize::AutoFrom(_) => 0,
+    fn min_limits(self) -> Limits {
+        let set = |size: MemorySize| match size {
+            MemorySize::Auto | MemorySize::AutoWithMinimum(_) => 0,
             MemorySize::Bytes(bytes) => bytes.as_usize(),
         };
         Limits {
@@ -219,21 +222,21 @@ impl BaseCacheSizes {
         }
     }
 
-    /// Returns the limits of a shard that has `more` extra bytes.
-    fn with(self, more: u64) -> Limits {
-        let sum = |own: MemorySize, more: u64| {
-            let more = match own {
-                MemorySize::Auto | MemorySize::AutoFrom(_) => more,
+    /// Returns the limits of a shard that has `extra` extra bytes.
+    fn with(self, extra: u64) -> Limits {
+        let sum = |size: MemorySize, extra: u64| {
+            let extra = match size {
+                MemorySize::Auto | MemorySize::AutoWithMinimum(_) => extra,
                 MemorySize::Bytes(_) => 0,
             };
-            usize::try_from(own.at_least().0.saturating_add(more)).unwrap_or(usize::MAX)
+            usize::try_from(size.min_bytes().0.saturating_add(extra)).unwrap_or(usize::MAX)
         };
         let for_cache = match self.tail {
-            MemorySize::Auto | MemorySize::AutoFrom(_) => more / CACHE_PART,
-            MemorySize::Bytes(_) => more,
+            MemorySize::Auto | MemorySize::AutoWithMinimum(_) => extra / CACHE_DIVISOR,
+            MemorySize::Bytes(_) => extra,
         };
         Limits {
-            tail_bytes: sum(self.tail, more),
+            tail_bytes: sum(self.tail, extra),
             read_cache_bytes: sum(self.cache, for_cache),
         }
     }
@@ -241,8 +244,8 @@ impl BaseCacheSizes {
 
 const fn counter(reason: ReturnReason) -> Counter {
     match reason {
-        ReturnReason::Scarce(Limiter::Machine) => Counter::ReaderMemoryForMachine,
-        ReturnReason::Scarce(Limiter::Group) => Counter::ReaderMemoryForGroup,
+        ReturnReason::LowMemory(Limiter::Machine) => Counter::ReaderMemoryForMachine,
+        ReturnReason::LowMemory(Limiter::Group) => Counter::ReaderMemoryForGroup,
         ReturnReason::Pressure => Counter::ReaderMemoryForPressure,
         ReturnReason::Idle => Counter::ReaderMemoryIdle,
     }

@@ -31,14 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The assumed maximum allocation rate of other programs, in bytes per millisecond.
-const FASTEST: u64 = 16 << 20;
+const MAX_ALLOCATION_RATE: u64 = 16 << 20;
 
 /// If free memory is falling fast enough to run out within this time, all extra memory is returned
 /// at once.
 const EXHAUSTION_HORIZON: Duration = Duration::from_millis(250);
 
 /// The share of a core that faulting in new memory may use, as a divisor.
-const PART_OF_CORE: u32 = 10;
+const CPU_DIVISOR: u32 = 10;
 
 /// Time for which a shard's report of a shortage is valid. The shard must then report it again.
 const SHORTAGE_VALIDITY: Duration = Duration::from_secs(10);
@@ -47,23 +47,23 @@ const SHORTAGE_VALIDITY: Duration = Duration::from_secs(10);
 const MISSED: Duration = Duration::from_secs(60 * 60);
 
 /// All extra memory is returned if no shard has reported a shortage for this long.
-const IDLE: Duration = Duration::from_secs(10 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Time for which growth is suspended after memory pressure or after memory was returned.
-const CAUTION: Duration = Duration::from_secs(10);
+const GROWTH_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The share of time stalled on memory that counts as pressure, as a divisor.
-const WAITING_PART: u32 = 10;
+const PRESSURE_DIVISOR: u32 = 10;
 
 /// The share of total memory below which free memory counts as low, as a divisor. With more free,
 /// stalls are caused by other processes' own limits, and returning memory would not help.
-const SCARCE_PART: u64 = 4;
+const LOW_MEMORY_DIVISOR: u64 = 4;
 
 /// The reason memory is returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReturnReason {
     /// Free memory is low.
-    Scarce(Limiter),
+    LowMemory(Limiter),
     /// Processes are stalling on memory.
     Pressure,
     /// The memory is no longer needed.
@@ -92,15 +92,15 @@ pub(super) struct Shares {
     free: u64,
     /// An earlier sample of the memory that would be free without the shards' extra memory.
     before: Option<(Instant, u64)>,
-    lacked: Option<Instant>,
-    pressed_until: Option<Instant>,
+    last_shortage: Option<Instant>,
+    pressure_until: Option<Instant>,
     grow_from: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     bytes: u64,
-    lacks_since: Option<Instant>,
+    shortage_since: Option<Instant>,
     /// The cache misses at the shard's last report. `missed_at` is when they last increased.
     misses: u64,
     missed_at: Option<Instant>,
@@ -115,20 +115,20 @@ impl Shares {
             last_poll: None,
             free: 0,
             before: None,
-            lacked: None,
-            pressed_until: None,
+            last_shortage: None,
+            pressure_until: None,
             grow_from: None,
         }
     }
 
     /// Records that a shard has evicted pages. `misses` is its total number of cache misses.
-    pub(super) fn lacks(&mut self, now: Instant, shard: usize, misses: u64) {
+    pub(super) fn record_shortage(&mut self, now: Instant, shard: usize, misses: u64) {
         let share = &mut self.shards[shard];
-        share.lacks_since = Some(now);
+        share.shortage_since = Some(now);
         if misses > share.misses {
             (share.misses, share.missed_at) = (misses, Some(now));
         }
-        self.lacked = Some(now);
+        self.last_shortage = Some(now);
     }
 
     /// Processes a poll of the kernel's available memory and cumulative stall time, and returns the
@@ -136,37 +136,38 @@ impl Shares {
     pub(super) fn handle_sample(
         &mut self,
         now: Instant,
-        room: Option<AvailableMemory>,
+        available: Option<AvailableMemory>,
         waited: Duration,
     ) -> Vec<Order> {
-        if let Some((then, before)) = self.last_poll.replace((now, waited)) {
-            let passed = now.saturating_duration_since(then);
-            let is_scarce = room.is_some_and(|room| room.free < room.total / SCARCE_PART);
-            if is_scarce && waited.saturating_sub(before) > passed / WAITING_PART {
-                self.pressed_until = Some(now + CAUTION);
+        if let Some((polled_at, before)) = self.last_poll.replace((now, waited)) {
+            let elapsed = now.saturating_duration_since(polled_at);
+            let is_scarce = available
+                .is_some_and(|available| available.free < available.total / LOW_MEMORY_DIVISOR);
+            if is_scarce && waited.saturating_sub(before) > elapsed / PRESSURE_DIVISOR {
+                self.pressure_until = Some(now + GROWTH_BACKOFF);
             }
         }
-        let is_pressed = self.pressed_until.is_some_and(|until| now < until);
-        let held = self.held();
+        let is_pressed = self.pressure_until.is_some_and(|until| now < until);
+        let allocated = self.allocated();
         let is_idle = self
-            .lacked
-            .is_none_or(|at| now.saturating_duration_since(at) >= IDLE);
+            .last_shortage
+            .is_none_or(|at| now.saturating_duration_since(at) >= IDLE_TIMEOUT);
         // If the kernel reports nothing, assume that no memory is free.
-        let usual = room.map_or(0, |room| allowed(held, &room, false));
-        self.free = room.map_or(0, |room| room.free);
-        let vanishes = self.vanishes(now, held);
-        let (allowed, reason) = match room {
+        let normal_limit = available.map_or(0, |available| allowed(allocated, &available, false));
+        self.free = available.map_or(0, |available| available.free);
+        let is_running_out = self.is_running_out(now, allocated);
+        let (allowed, reason) = match available {
             _ if is_idle => (0, ReturnReason::Idle),
-            Some(room) if vanishes => (0, ReturnReason::Scarce(room.limiter)),
-            Some(room) if is_pressed && held <= usual => {
-                (allowed(held, &room, true), ReturnReason::Pressure)
+            Some(available) if is_running_out => (0, ReturnReason::LowMemory(available.limiter)),
+            Some(available) if is_pressed && allocated <= normal_limit => {
+                (allowed(allocated, &available, true), ReturnReason::Pressure)
             }
-            Some(room) => (usual, ReturnReason::Scarce(room.limiter)),
-            None => (0, ReturnReason::Scarce(Limiter::Machine)),
+            Some(available) => (normal_limit, ReturnReason::LowMemory(available.limiter)),
+            None => (0, ReturnReason::LowMemory(Limiter::Machine)),
         };
         self.allowed = allowed.min(self.max);
-        let mut orders = match held > self.allowed {
-            true => self.shrink(now, held, reason),
+        let mut orders = match allocated > self.allowed {
+            true => self.shrink(now, allocated, reason),
             false => Vec::new(),
         };
         orders.extend(self.resend_expired(now));
@@ -177,21 +178,22 @@ impl Shares {
     pub(super) fn next(&self, now: Instant) -> Option<usize> {
         let is_early = |from: Option<Instant>| from.is_some_and(|from| now < from);
         if is_early(self.grow_from)
-            || is_early(self.pressed_until)
-            || self.held() + 2 * STEP > self.allowed
+            || is_early(self.pressure_until)
+            || self.allocated() + 2 * STEP > self.allowed
         {
             return None;
         }
-        let wanting = (0..self.shards.len()).filter(|shard| self.shards[*shard].wants(now));
-        wanting.min_by_key(|shard| self.shards[*shard].bytes)
+        let candidates =
+            (0..self.shards.len()).filter(|shard| self.shards[*shard].needs_memory(now));
+        candidates.min_by_key(|shard| self.shards[*shard].bytes)
     }
 
     /// Grows a shard by a [`STEP`]. `cost` is the CPU time spent prefaulting the memory.
     pub(super) fn grow(&mut self, now: Instant, shard: usize, cost: Duration) -> Order {
-        self.grow_from = Some(now + cost * (PART_OF_CORE - 1));
+        self.grow_from = Some(now + cost * (CPU_DIVISOR - 1));
         let share = &mut self.shards[shard];
         share.bytes += STEP;
-        share.lacks_since = None;
+        share.shortage_since = None;
         Order {
             shard,
             bytes: share.bytes,
@@ -201,17 +203,17 @@ impl Shares {
 
     /// Returns the time until the next poll, or `None` to wait only for reports from shards.
     pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
-        let soon =
-            Duration::from_millis(self.free / FASTEST).clamp(MIN_POLL_INTERVAL, POLL_INTERVAL);
-        let inspected = self.last_poll.filter(|_| self.held() > 0);
-        let check = inspected.map(|(at, _)| at + soon);
-        let lacks = self.shards.iter().filter_map(|share| share.lacks_since);
+        let interval = Duration::from_millis(self.free / MAX_ALLOCATION_RATE)
+            .clamp(MIN_POLL_INTERVAL, POLL_INTERVAL);
+        let inspected = self.last_poll.filter(|_| self.allocated() > 0);
+        let check = inspected.map(|(at, _)| at + interval);
+        let shortages = self.shards.iter().filter_map(|share| share.shortage_since);
         let grow = self
             .shards
             .iter()
-            .any(|share| share.wants(now))
+            .any(|share| share.needs_memory(now))
             .then_some(now + POLL_INTERVAL);
-        let until = lacks
+        let until = shortages
             .map(|since| since + SHORTAGE_VALIDITY)
             .chain(check)
             .chain(grow)
@@ -221,35 +223,35 @@ impl Shares {
 
     /// Returns whether other processes are allocating fast enough to exhaust free memory within
     /// [`EXHAUSTION_HORIZON`].
-    fn vanishes(&mut self, now: Instant, held: u64) -> bool {
-        let all = held.saturating_add(self.free);
-        let (then, before) = *self.before.get_or_insert((now, all));
-        let passed = now.saturating_duration_since(then);
-        if passed < MIN_POLL_INTERVAL {
+    fn is_running_out(&mut self, now: Instant, allocated: u64) -> bool {
+        let total = allocated.saturating_add(self.free);
+        let (sampled_at, before) = *self.before.get_or_insert((now, total));
+        let elapsed = now.saturating_duration_since(sampled_at);
+        if elapsed < MIN_POLL_INTERVAL {
             return false;
         }
-        self.before = Some((now, all));
-        let taken = u128::from(before.saturating_sub(all));
-        taken * EXHAUSTION_HORIZON.as_micros() > u128::from(self.free) * passed.as_micros()
+        self.before = Some((now, total));
+        let consumed = u128::from(before.saturating_sub(total));
+        consumed * EXHAUSTION_HORIZON.as_micros() > u128::from(self.free) * elapsed.as_micros()
     }
 
-    fn held(&self) -> u64 {
+    fn allocated(&self) -> u64 {
         self.shards.iter().map(|share| share.bytes).sum()
     }
 
     /// Shrinks all shards proportionally to fit the current limit.
-    fn shrink(&mut self, now: Instant, held: u64, reason: ReturnReason) -> Vec<Order> {
-        self.grow_from = Some(now + CAUTION);
-        let left = |bytes: u64| {
-            let part = u128::from(bytes) * u128::from(self.allowed) / u128::from(held);
+    fn shrink(&mut self, now: Instant, allocated: u64, reason: ReturnReason) -> Vec<Order> {
+        self.grow_from = Some(now + GROWTH_BACKOFF);
+        let remaining = |bytes: u64| {
+            let part = u128::from(bytes) * u128::from(self.allowed) / u128::from(allocated);
             u64::try_from(part).expect("a share does not exceed the total") / STEP * STEP
         };
         let shards = self.shards.iter_mut().enumerate();
-        let with_some = shards.filter(|(_, share)| share.bytes > 0);
-        let orders = with_some.map(|(shard, share)| {
+        let non_empty = shards.filter(|(_, share)| share.bytes > 0);
+        let orders = non_empty.map(|(shard, share)| {
             let before = share.bytes;
-            share.bytes = left(before);
-            share.lacks_since = None;
+            share.bytes = remaining(before);
+            share.shortage_since = None;
             Order {
                 shard,
                 bytes: share.bytes,
@@ -265,7 +267,7 @@ impl Shares {
         let is_old = |since: Instant| now.saturating_duration_since(since) >= SHORTAGE_VALIDITY;
         let shards = self.shards.iter_mut().enumerate();
         let orders = shards.filter_map(|(shard, share)| {
-            share.lacks_since.take_if(|since| is_old(*since))?;
+            share.shortage_since.take_if(|since| is_old(*since))?;
             Some(Order {
                 shard,
                 bytes: share.bytes,
@@ -277,21 +279,21 @@ impl Shares {
 }
 
 impl Share {
-    fn wants(&self, now: Instant) -> bool {
+    fn needs_memory(&self, now: Instant) -> bool {
         let is_recent = |at: Instant| now.saturating_duration_since(at) < MISSED;
-        self.lacks_since.is_some() && self.missed_at.is_some_and(is_recent)
+        self.shortage_since.is_some() && self.missed_at.is_some_and(is_recent)
     }
 }
 
-/// Returns the limit for all shards, given that they hold `held` bytes and `room` is still
+/// Returns the limit for all shards, given that they hold `allocated` bytes and `available` is still
 /// available.
-fn allowed(held: u64, room: &AvailableMemory, is_pressed: bool) -> u64 {
-    let all = held.saturating_add(room.free);
+fn allowed(allocated: u64, available: &AvailableMemory, is_pressed: bool) -> u64 {
+    let total = allocated.saturating_add(available.free);
     let part = match is_pressed {
-        true => all / 4,
-        false => all / 2,
+        true => total / 4,
+        false => total / 2,
     };
-    part.min(all.saturating_sub(MIN_FREE))
+    part.min(total.saturating_sub(MIN_FREE))
 }
 
 #[cfg(test)]
@@ -301,7 +303,7 @@ mod tests {
     const GIB: u64 = 1 << 30;
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn room(free: u64) -> Option<AvailableMemory> {
+    fn available_memory(free: u64) -> Option<AvailableMemory> {
         Some(AvailableMemory {
             free,
             total: 16 * GIB,
@@ -313,9 +315,13 @@ mod tests {
     fn grown(now: Instant, free: u64, max: u64) -> Shares {
         let mut shares = Shares::new(2, max);
         loop {
-            (0..2).for_each(|shard| shares.lacks(now, shard, 1));
+            (0..2).for_each(|shard| shares.record_shortage(now, shard, 1));
             assert_eq!(
-                shares.handle_sample(now, room(free - shares.held()), Duration::ZERO),
+                shares.handle_sample(
+                    now,
+                    available_memory(free - shares.allocated()),
+                    Duration::ZERO
+                ),
                 []
             );
             let Some(shard) = shares.next(now) else {
@@ -329,37 +335,45 @@ mod tests {
     fn shards_share_half_of_free_memory_equally() {
         let now = Instant::now();
         let shares = grown(now, 8 * GIB, u64::MAX);
-        assert!(shares.held() <= 4 * GIB && shares.held() > 4 * GIB - 3 * STEP);
+        assert!(shares.allocated() <= 4 * GIB && shares.allocated() > 4 * GIB - 3 * STEP);
         assert!(shares.shards[0].bytes.abs_diff(shares.shards[1].bytes) <= STEP);
         assert_eq!(
-            grown(now, 8 * GIB, GIB).held(),
+            grown(now, 8 * GIB, GIB).allocated(),
             GIB - STEP,
             "a size was said"
         );
-        assert_eq!(grown(now, MIN_FREE, u64::MAX).held(), 0, "that stays free");
+        assert_eq!(
+            grown(now, MIN_FREE, u64::MAX).allocated(),
+            0,
+            "that stays free"
+        );
     }
 
     #[test]
     fn needed_memory_is_released_at_the_next_check() {
         let now = Instant::now();
         let mut shares = grown(now, 8 * GIB, u64::MAX);
-        let held = shares.held();
+        let allocated = shares.allocated();
         // Another process has allocated 3 GiB in ten seconds.
         let now = now + 10 * SECOND;
-        let orders = shares.handle_sample(now, room(5 * GIB - held), Duration::ZERO);
+        let orders =
+            shares.handle_sample(now, available_memory(5 * GIB - allocated), Duration::ZERO);
         let returned: u64 = orders
             .iter()
             .filter_map(|order| order.returned)
             .map(|(bytes, reason)| {
-                assert_eq!(reason, ReturnReason::Scarce(Limiter::Machine));
+                assert_eq!(reason, ReturnReason::LowMemory(Limiter::Machine));
                 bytes
             })
             .sum();
-        assert_eq!((orders.len(), returned), (2, held - shares.held()));
-        assert!(shares.held() <= 5 * GIB / 2 && shares.held() > 5 * GIB / 2 - 3 * STEP);
+        assert_eq!(
+            (orders.len(), returned),
+            (2, allocated - shares.allocated())
+        );
+        assert!(shares.allocated() <= 5 * GIB / 2 && shares.allocated() > 5 * GIB / 2 - 3 * STEP);
         shares.handle_sample(now + POLL_INTERVAL, None, Duration::ZERO);
         assert_eq!(
-            shares.held(),
+            shares.allocated(),
             0,
             "a kernel that says nothing knows of nothing"
         );
@@ -370,12 +384,12 @@ mod tests {
         let now = Instant::now();
         let mut shares = grown(now, 4 * GIB, u64::MAX);
         let (mut free, mut at) = (0, now);
-        while shares.held() > 0 {
+        while shares.allocated() > 0 {
             at += shares.pause(at).expect("there is something to give back");
             // 4 GiB per second.
-            let taken = (at - now).as_millis() as u64 * (4 << 20);
-            free = (4 * GIB - shares.held()).saturating_sub(taken);
-            shares.handle_sample(at, room(free), Duration::ZERO);
+            let consumed = (at - now).as_millis() as u64 * (4 << 20);
+            free = (4 * GIB - shares.allocated()).saturating_sub(consumed);
+            shares.handle_sample(at, available_memory(free), Duration::ZERO);
         }
         assert!(free > GIB / 2, "{free} bytes were left when all went back");
     }
@@ -384,18 +398,22 @@ mod tests {
     fn readers_shrink_under_pressure_when_little_is_free() {
         let now = Instant::now();
         let mut shares = grown(now, 6 * GIB, u64::MAX);
-        let (held, later) = (shares.held(), now + SECOND);
-        let orders = shares.handle_sample(later, room(6 * GIB - held), SECOND / 5);
+        let (allocated, later) = (shares.allocated(), now + SECOND);
+        let orders = shares.handle_sample(later, available_memory(6 * GIB - allocated), SECOND / 5);
         assert!(matches!(
             orders[0].returned,
             Some((_, ReturnReason::Pressure))
         ));
-        assert!(shares.held() <= GIB * 3 / 2);
-        shares.lacks(later, 0, 2);
+        assert!(shares.allocated() <= GIB * 3 / 2);
+        shares.record_shortage(later, 0, 2);
         assert_eq!(shares.next(later), None);
-        let after = later + 2 * CAUTION;
-        shares.handle_sample(after, room(6 * GIB - shares.held()), SECOND / 5);
-        shares.lacks(after, 0, 2);
+        let after = later + 2 * GROWTH_BACKOFF;
+        shares.handle_sample(
+            after,
+            available_memory(6 * GIB - shares.allocated()),
+            SECOND / 5,
+        );
+        shares.record_shortage(after, 0, 2);
         assert_eq!(shares.next(after), Some(0));
     }
 
@@ -403,27 +421,31 @@ mod tests {
     fn pressure_at_a_foreign_limit_releases_no_memory() {
         let now = Instant::now();
         let mut shares = grown(now, 12 * GIB, u64::MAX);
-        let room = room(12 * GIB - shares.held());
-        assert_eq!(shares.handle_sample(now + SECOND, room, SECOND), []);
+        let available = available_memory(12 * GIB - shares.allocated());
+        assert_eq!(shares.handle_sample(now + SECOND, available, SECOND), []);
     }
 
     #[test]
     fn a_shard_without_readers_gets_nothing() {
         let now = Instant::now();
         let mut shares = Shares::new(1, u64::MAX);
-        shares.lacks(now, 0, 0);
-        shares.handle_sample(now, room(8 * GIB), Duration::ZERO);
+        shares.record_shortage(now, 0, 0);
+        shares.handle_sample(now, available_memory(8 * GIB), Duration::ZERO);
         assert_eq!(
             (shares.next(now), shares.pause(now)),
             (None, Some(SHORTAGE_VALIDITY))
         );
         // The shard is prompted again. Without new writes it reports nothing, and no timer remains.
-        let orders = shares.handle_sample(now + SHORTAGE_VALIDITY, room(8 * GIB), Duration::ZERO);
+        let orders = shares.handle_sample(
+            now + SHORTAGE_VALIDITY,
+            available_memory(8 * GIB),
+            Duration::ZERO,
+        );
         assert_eq!(orders.len(), 1);
         assert_eq!(shares.pause(now + SHORTAGE_VALIDITY), None);
-        shares.lacks(now + SHORTAGE_VALIDITY, 0, 1);
+        shares.record_shortage(now + SHORTAGE_VALIDITY, 0, 1);
         assert_eq!(shares.next(now + SHORTAGE_VALIDITY), Some(0));
-        shares.lacks(now + SHORTAGE_VALIDITY + MISSED, 0, 1);
+        shares.record_shortage(now + SHORTAGE_VALIDITY + MISSED, 0, 1);
         assert_eq!(
             shares.next(now + SHORTAGE_VALIDITY + MISSED),
             None,
@@ -435,10 +457,10 @@ mod tests {
     fn memory_growth_uses_little_cpu() {
         let now = Instant::now();
         let mut shares = Shares::new(1, u64::MAX);
-        shares.lacks(now, 0, 1);
-        shares.handle_sample(now, room(8 * GIB), Duration::ZERO);
+        shares.record_shortage(now, 0, 1);
+        shares.handle_sample(now, available_memory(8 * GIB), Duration::ZERO);
         shares.grow(now, 0, Duration::from_millis(10));
-        shares.lacks(now, 0, 1);
+        shares.record_shortage(now, 0, 1);
         assert_eq!(shares.next(now + Duration::from_millis(89)), None);
         assert_eq!(shares.next(now + Duration::from_millis(90)), Some(0));
     }
@@ -447,20 +469,24 @@ mod tests {
     fn idle_memory_is_eventually_returned() {
         let now = Instant::now();
         let mut shares = grown(now, 8 * GIB, u64::MAX);
-        let held = shares.held();
+        let allocated = shares.allocated();
         assert!(
             shares
                 .handle_sample(
                     now + SHORTAGE_VALIDITY,
-                    room(8 * GIB - held),
+                    available_memory(8 * GIB - allocated),
                     Duration::ZERO
                 )
                 .iter()
                 .all(|order| order.returned.is_none())
         );
-        let orders = shares.handle_sample(now + IDLE, room(8 * GIB - held), Duration::ZERO);
+        let orders = shares.handle_sample(
+            now + IDLE_TIMEOUT,
+            available_memory(8 * GIB - allocated),
+            Duration::ZERO,
+        );
         assert!(orders.iter().all(|order| order.bytes == 0));
         assert!(matches!(orders[1].returned, Some((_, ReturnReason::Idle))));
-        assert_eq!(shares.pause(now + IDLE), None);
+        assert_eq!(shares.pause(now + IDLE_TIMEOUT), None);
     }
 }

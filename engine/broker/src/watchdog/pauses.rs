@@ -62,11 +62,11 @@ struct PauseContext {
 
 impl HostTimes {
     fn read(at: Instant) -> Self {
-        let kernel = Kernel::this();
+        let kernel = Kernel::current();
         Self {
             at,
             throttled: kernel.throttled(),
-            stolen: kernel.stolen(),
+            stolen: kernel.steal_times(),
         }
     }
 }
@@ -94,7 +94,7 @@ impl PauseMonitor {
     /// Handles a poll that was due at the start of `span` and happened at its end.
     pub(super) fn poll(&mut self, span: Range<Instant>) {
         let now = span.end;
-        let own = (now - span.start >= MIN_PAUSE).then(|| self.own_pause(span));
+        let watchdog_pause = (now - span.start >= MIN_PAUSE).then(|| self.watchdog_pause(span));
         let mut host = None;
         for shard in 0..self.shards.len() {
             let state = &mut self.shards[shard];
@@ -102,13 +102,13 @@ impl PauseMonitor {
             let reported = state.take_pending();
             let mut cause_of = |monitor: &Self, pause: &Pause| {
                 let host = host.get_or_insert_with(|| HostTimes::read(now));
-                attribute(pause, monitor.surroundings(pause, host))
+                attribute(pause, monitor.pause_context(pause, host))
             };
             for pause in reported {
                 let cause = cause_of(self, &pause);
                 self.shards[shard].count(shard, pause, cause);
             }
-            if let Some(pause) = own.clone().filter(|_| was_idle)
+            if let Some(pause) = watchdog_pause.clone().filter(|_| was_idle)
                 && let cause @ (PauseCause::CpuQuota | PauseCause::Steal | PauseCause::Stopped) =
                     cause_of(self, &pause)
             {
@@ -127,7 +127,7 @@ impl PauseMonitor {
         }
     }
 
-    fn own_pause(&mut self, span: Range<Instant>) -> Pause {
+    fn watchdog_pause(&mut self, span: Range<Instant>) -> Pause {
         let before = std::mem::replace(&mut self.times, self.scheduler.read());
         self.delay = Some(span.clone());
         Pause {
@@ -137,7 +137,7 @@ impl PauseMonitor {
         }
     }
 
-    fn surroundings(&self, pause: &Pause, host: &HostTimes) -> PauseContext {
+    fn pause_context(&self, pause: &Pause, host: &HostTimes) -> PauseContext {
         let baseline = self
             .baselines
             .iter()
@@ -149,7 +149,7 @@ impl PauseMonitor {
         PauseContext {
             throttled: host.throttled.saturating_sub(baseline.throttled),
             stolen: stolen
-                .map(|(now, then)| now.saturating_sub(*then))
+                .map(|(now, baseline_time)| now.saturating_sub(*baseline_time))
                 .max()
                 .unwrap_or_default(),
             was_watchdog_late: self.delay.as_ref().is_some_and(overlaps),
@@ -195,20 +195,20 @@ impl ShardState {
 }
 
 /// Returns the cause that accounts for most of a pause.
-fn attribute(pause: &Pause, around: PauseContext) -> PauseCause {
+fn attribute(pause: &Pause, context: PauseContext) -> PauseCause {
     let half = pause.duration() / 2;
     let was_runnable = pause.running + pause.waiting >= half;
     if was_runnable && pause.running > pause.waiting {
         PauseCause::Task
-    } else if around.throttled >= half {
+    } else if context.throttled >= half {
         PauseCause::CpuQuota
     } else if was_runnable {
         PauseCause::RunQueue
-    } else if around.stolen >= half {
+    } else if context.stolen >= half {
         PauseCause::Steal
-    } else if around.was_watchdog_late {
+    } else if context.was_watchdog_late {
         PauseCause::Stopped
-    } else if pause.duration() > around.watchdog_interval + MIN_PAUSE {
+    } else if pause.duration() > context.watchdog_interval + MIN_PAUSE {
         PauseCause::Task
     } else {
         PauseCause::Unknown
@@ -237,13 +237,13 @@ mod tests {
                 running,
                 waiting,
             };
-            let around = PauseContext {
+            let context = PauseContext {
                 throttled,
                 stolen,
                 was_watchdog_late,
                 watchdog_interval: Duration::from_millis(125),
             };
-            assert_eq!(attribute(&pause, around), expected, "{millis:?}");
+            assert_eq!(attribute(&pause, context), expected, "{millis:?}");
         }
     }
 
@@ -272,7 +272,7 @@ mod tests {
             waiting: Duration::ZERO,
         };
         monitor.delay = Some(pause.span.clone());
-        let around = monitor.surroundings(&pause, &reading(pause.span.end));
-        assert_eq!(attribute(&pause, around), PauseCause::Stopped);
+        let context = monitor.pause_context(&pause, &reading(pause.span.end));
+        assert_eq!(attribute(&pause, context), PauseCause::Stopped);
     }
 }

@@ -74,8 +74,8 @@ async fn a_local_client_without_a_login_is_exempt_only_beside_an_anonymous_liste
             true => ErrorCode::None,
             false => ErrorCode::TopicAuthorizationFailed,
         };
-        let found = create_topic(&rig.client().await, "t").await;
-        assert_eq!(found, expected, "{name}");
+        let actual = create_topic(&rig.client().await, "t").await;
+        assert_eq!(actual, expected, "{name}");
     }
 }
 
@@ -111,9 +111,9 @@ async fn a_jaas_user_logs_in_until_a_reload_removes_it() {
         let users = ["stays", "leaves"];
         config.named_listeners = vec![listener("APPS", ListenerProtocol::SaslPlaintext, &users)];
     });
-    let stays = connect_as(&rig, "stays").await;
-    let leaves = connect_as(&rig, "leaves").await;
-    assert_eq!(create_topic(&leaves, "t").await, ErrorCode::None);
+    let retained = connect_as(&rig, "stays").await;
+    let removed = connect_as(&rig, "leaves").await;
+    assert_eq!(create_topic(&removed, "t").await, ErrorCode::None);
     let rejected = ErrorCode::SaslAuthenticationFailed;
     for (user, password) in [("stays", "guessed"), ("nobody", "guessed")] {
         let options = ConnectOptions {
@@ -123,16 +123,16 @@ async fn a_jaas_user_logs_in_until_a_reload_removes_it() {
         assert_eq!(code(Client::connect(options).await), rejected, "{user}");
     }
     let options = ConsumerOptions::new("t").from(OffsetSpec::Earliest);
-    let mut consumer = leaves.consumer(options).await.unwrap();
-    let sender = producer(&stays, "t").await;
+    let mut consumer = removed.consumer(options).await.unwrap();
+    let sender = producer(&retained, "t").await;
     produce(&sender, ["allowed".to_owned()]).await;
     consumer.next().await.unwrap();
     config.named_listeners[0].plain_users.remove("leaves");
     rig.broker().reconfigure(&config);
     produce(&sender, ["secret".to_owned()]).await;
     assert_eq!(code(consumer.next().await), rejected);
-    let again = Client::connect(options_of(&rig, "leaves")).await;
-    assert_eq!(code(again), rejected);
+    let reconnect = Client::connect(options_of(&rig, "leaves")).await;
+    assert_eq!(code(reconnect), rejected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,7 @@ use crate::rig::Rig;
 /// The documentation of the audit file.
 const PAGE: &str = include_str!("../../../../docs/security.md");
 
-fn has(lines: &[Value], expected: &Value) -> bool {
+fn has_entry(lines: &[Value], expected: &Value) -> bool {
     let expected = expected.as_object().unwrap();
     let is_it = |line: &Value| expected.iter().all(|(name, value)| line[name] == *value);
     lines.iter().any(is_it)
@@ -31,17 +31,17 @@ async fn the_file_records_logins_denials_and_changes() {
         .create_user("alice", stored("alice"), false)
         .await
         .unwrap();
-    let named = ConnectOptions {
+    let with_client_id = ConnectOptions {
         client_id: Some("app".to_owned()),
         ..options_of(&rig, "alice")
     };
-    let alice = Client::connect(named).await.unwrap();
+    let alice = Client::connect(with_client_id).await.unwrap();
     alice.create_topic("u", Some(1), &[]).await.unwrap_err();
-    let wrong = ConnectOptions {
+    let wrong_password = ConnectOptions {
         credentials: Some(Credentials::new("alice", "guessed")),
         ..rig.options()
     };
-    Client::connect(wrong).await.unwrap_err();
+    Client::connect(wrong_password).await.unwrap_err();
     rig.shut_down();
     let text = std::fs::read_to_string(&file).unwrap();
     let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
@@ -58,7 +58,10 @@ async fn the_file_records_logins_denials_and_changes() {
             "rule": "no rule for the resource allows it",
         }),
     ] {
-        assert!(has(&lines, &expected), "{expected} is missing in\n{text}");
+        assert!(
+            has_entry(&lines, &expected),
+            "{expected} is missing in\n{text}"
+        );
     }
     for line in &lines {
         for (field, _) in line.as_object().unwrap() {

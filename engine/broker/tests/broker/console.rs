@@ -14,7 +14,7 @@ use crate::logins::{connect_as, password_of, stored};
 use crate::rig::{Rig, producer};
 
 /// The headers that a mutating API request needs.
-const CHANGE: &str = "content-type: application/json\r\nx-millrace: 1\r\n";
+const MUTATION_HEADERS: &str = "content-type: application/json\r\nx-millrace: 1\r\n";
 
 /// An HTTP response.
 struct HttpResponse {
@@ -53,7 +53,7 @@ fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> HttpResponse {
     .unwrap();
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).unwrap();
-    let end = bytes.windows(4).position(|four| four == b"\r\n\r\n");
+    let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
     let end = end.expect("an answer has a head");
     let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
     HttpResponse {
@@ -72,12 +72,12 @@ fn get(rig: &Rig, path: &str) -> Value {
 fn change(rig: &Rig, line: &str, body: &Value) -> HttpResponse {
     let (method, path) = line.split_once(' ').unwrap();
     let line = format!("{method} /api/v1/{path}");
-    call(rig, &line, CHANGE, &body.to_string())
+    call(rig, &line, MUTATION_HEADERS, &body.to_string())
 }
 
 /// Replaces values that differ between runs with their type.
-fn steady(mut value: Value) -> Value {
-    const OTHER: [&str; 20] = [
+fn normalize(mut value: Value) -> Value {
+    const VOLATILE_FIELDS: [&str; 20] = [
         "at_ms",
         "console",
         "id",
@@ -103,7 +103,10 @@ fn steady(mut value: Value) -> Value {
         match value {
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    if OTHER.contains(&name.as_str()) && !value.is_null() && !value.is_object() {
+                    if VOLATILE_FIELDS.contains(&name.as_str())
+                        && !value.is_null()
+                        && !value.is_object()
+                    {
                         *value = json!("*");
                     }
                     visit(value);
@@ -146,7 +149,7 @@ async fn every_route_responds() {
     let session = json!({"user": null, "may_change": true, "why_not": null, "logins": false, "sees_all": true});
     assert_eq!(get(&rig, "session"), session);
 
-    let cluster = steady(get(&rig, "cluster"));
+    let cluster = normalize(get(&rig, "cluster"));
     assert_eq!(
         cluster,
         json!({
@@ -172,7 +175,7 @@ async fn every_route_responds() {
     let orders = row("orders", 2, json!("3600000"), true);
     let payments = row("payments", 1, json!("604800000"), false);
     let topics = json!({"total": 2, "next": null, "topics": [orders, payments], "near": []});
-    assert_eq!(steady(get(&rig, "topics")), topics);
+    assert_eq!(normalize(get(&rig, "topics")), topics);
     let page = get(&rig, "topics?limit=1");
     assert_eq!(
         (&page["total"], &page["next"]),
@@ -211,7 +214,7 @@ async fn every_route_responds() {
     );
     assert_eq!(topic["groups"], json!([]));
 
-    let partitions = steady(get(&rig, "topics/orders/partitions?limit=1"));
+    let partitions = normalize(get(&rig, "topics/orders/partitions?limit=1"));
     assert_eq!(
         (&partitions["total"], &partitions["next"]),
         (&json!(2), &json!(0))
@@ -230,12 +233,12 @@ async fn every_route_responds() {
             "operation": "Create", "name": name, "broker": 0
         })
     };
-    let changes = steady(get(&rig, "changes?limit=2"));
+    let changes = normalize(get(&rig, "changes?limit=2"));
     let response = json!([change("payments"), change("orders")]);
     assert_eq!(changes, json!({"changes": response}));
 
-    let understood = json!({"terms": ["key is a", "not: has no value"], "error": null});
-    assert_eq!(get(&rig, "query?q=key:a+-null"), understood);
+    let parsed_query = json!({"terms": ["key is a", "not: has no value"], "error": null});
+    assert_eq!(get(&rig, "query?q=key:a+-null"), parsed_query);
     let fault = get(&rig, "query?q=a+size%3Ex");
     assert_eq!(fault["error"]["at"], 2);
 
@@ -298,12 +301,12 @@ async fn records_are_read_in_both_directions() {
     let oldest = get(&rig, "topics/orders/records?from=oldest");
     assert_eq!(keys(&oldest), all.iter().rev().cloned().collect::<Vec<_>>());
     assert_eq!(oldest["next"], Value::Null);
-    let ago = get(&rig, "topics/orders/records?from=@1h&q=value.id%3E7");
-    assert_eq!(keys(&ago), ["user-8", "user-9"]);
+    let last_hour = get(&rig, "topics/orders/records?from=@1h&q=value.id%3E7");
+    assert_eq!(keys(&last_hour), ["user-8", "user-9"]);
     let (partition, offset) = (&first["partition"], first["offset"].as_str().unwrap());
-    let one = get(&rig, &format!("topics/orders/records/{partition}/{offset}"));
+    let record = get(&rig, &format!("topics/orders/records/{partition}/{offset}"));
     assert_eq!(
-        (&one["key"], &one["read_by"]),
+        (&record["key"], &record["read_by"]),
         (&json!("user-9"), &json!([]))
     );
     let part = format!("GET /api/v1/topics/orders/records/{partition}/{offset}/value");
@@ -317,14 +320,14 @@ async fn records_are_read_in_both_directions() {
             .unwrap()
             .starts_with("attachment")
     );
-    for gone in ["0/999", "7/0", "x/0"] {
+    for missing in ["0/999", "7/0", "x/0"] {
         let response = call(
             &rig,
-            &format!("GET /api/v1/topics/orders/records/{gone}"),
+            &format!("GET /api/v1/topics/orders/records/{missing}"),
             "",
             "",
         );
-        assert!([400, 404].contains(&response.status), "{gone}");
+        assert!([400, 404].contains(&response.status), "{missing}");
         assert!(response.json()["error"]["message"].is_string());
     }
 }
@@ -357,27 +360,27 @@ async fn unusual_records_are_preserved() {
     assert_eq!(records[2]["value_bytes"], 400_000);
     let one = get(&rig, "topics/strange/records/0/2");
     assert_eq!(one["value"].as_str().unwrap().len(), 256 << 10);
-    let whole = call(&rig, "GET /api/v1/topics/strange/records/0/2/value", "", "");
-    assert_eq!(whole.body, long.as_bytes());
+    let full_value = call(&rig, "GET /api/v1/topics/strange/records/0/2/value", "", "");
+    assert_eq!(full_value.body, long.as_bytes());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_topic_change_returns_its_command() {
     let rig = Rig::start();
-    let wanted = json!({"name": "t", "partitions": 2, "configs": {"retention.ms": "1000"}});
-    let plan = change(&rig, "POST topics?plan", &wanted).json();
+    let request = json!({"name": "t", "partitions": 2, "configs": {"retention.ms": "1000"}});
+    let plan = change(&rig, "POST topics?plan", &request).json();
     let command = "millctl topic create t --partitions 2 --config retention.ms=1000";
     assert_eq!(plan, json!({"done": false, "command": command}));
     assert_eq!(get(&rig, "topics")["total"], 0);
-    let created = change(&rig, "POST topics", &wanted);
+    let created = change(&rig, "POST topics", &request);
     assert_eq!(
         (created.status, &created.json()["done"]),
         (200, &json!(true))
     );
-    let again = change(&rig, "POST topics", &wanted);
-    let error = &again.json()["error"];
+    let duplicate = change(&rig, "POST topics", &request);
+    let error = &duplicate.json()["error"];
     assert_eq!(
-        (again.status, &error["code"]),
+        (duplicate.status, &error["code"]),
         (409, &json!("TOPIC_ALREADY_EXISTS"))
     );
     assert_eq!(error["again"], false);
@@ -394,21 +397,21 @@ async fn each_topic_change_returns_its_command() {
         (&topic["partitions"], &topic["retention_ms"]),
         (&json!(3), &json!("604800000"))
     );
-    let late =
+    let stale =
         json!({"id": id, "configs": {"segment.ms": "1"}, "seen": {"segment.ms": "604800000"}});
-    let late = change(&rig, "PATCH topics/t", &late);
-    let response = &late.json()["error"]["message"];
+    let stale = change(&rig, "PATCH topics/t", &stale);
+    let response = &stale.json()["error"]["message"];
     assert_eq!(
-        (late.status, response),
+        (stale.status, response),
         (
             409,
             &json!("another user has set segment.ms to `5000` in the meantime")
         )
     );
-    let wrong = json!({"id": id, "configs": {"retention.ms": "soon"}});
-    let wrong = change(&rig, "PATCH topics/t", &wrong);
+    let invalid = json!({"id": id, "configs": {"retention.ms": "soon"}});
+    let invalid = change(&rig, "PATCH topics/t", &invalid);
     assert_eq!(
-        (wrong.status, &wrong.json()["error"]["code"]),
+        (invalid.status, &invalid.json()["error"]["code"]),
         (400, &json!("INVALID_CONFIG"))
     );
 
@@ -510,8 +513,8 @@ async fn a_search_reports_its_hits_and_its_completion() {
         end,
         json!({"why": "all", "cursor": null, "records": 10, "held_back": 0, "undecoded": 0, "undecoded_why": null})
     );
-    let wrong = call(&rig, "GET /api/v1/topics/orders/search?q=%22", "", "");
-    assert_eq!(wrong.status, 400);
+    let invalid = call(&rig, "GET /api/v1/topics/orders/search?q=%22", "", "");
+    assert_eq!(invalid.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -565,34 +568,41 @@ fn cross_origin_requests_are_rejected() {
             "content-type: application/json\r\n",
             403,
         ),
-        ("PUT /api/v1/topics", CHANGE, 405),
-        ("POST /api/v1/cluster", CHANGE, 405),
+        ("PUT /api/v1/topics", MUTATION_HEADERS, 405),
+        ("POST /api/v1/cluster", MUTATION_HEADERS, 405),
         ("GET /api/v1/else", "", 404),
-        ("POST /metrics", CHANGE, 405),
+        ("POST /metrics", MUTATION_HEADERS, 405),
     ] {
         let response = call(&rig, line, headers, &topic);
         assert_eq!(response.status, status, "{line} {headers}");
     }
-    let foreign = format!("{CHANGE}origin: http://evil.example.com\r\n");
+    let foreign = format!("{MUTATION_HEADERS}origin: http://evil.example.com\r\n");
     assert_eq!(
         call(&rig, "POST /api/v1/topics", &foreign, &topic).status,
         403
     );
-    let forwarded = format!("{CHANGE}x-forwarded-for: 10.0.0.1\r\n");
+    let forwarded = format!("{MUTATION_HEADERS}x-forwarded-for: 10.0.0.1\r\n");
     assert_eq!(
         call(&rig, "POST /api/v1/topics", &forwarded, &topic).status,
         403
     );
     let long = "x".repeat((64 << 10) + 1);
-    let response = call(&rig, "POST /api/v1/topics", CHANGE, &long);
+    let response = call(&rig, "POST /api/v1/topics", MUTATION_HEADERS, &long);
     assert_eq!(
         (response.status, &response.json()["error"]["again"]),
         (413, &json!(false))
     );
-    assert_eq!(call(&rig, "POST /api/v1/topics", CHANGE, "{").status, 400);
+    assert_eq!(
+        call(&rig, "POST /api/v1/topics", MUTATION_HEADERS, "{").status,
+        400
+    );
     assert_eq!(get(&rig, "topics")["total"], 0);
-    let own = format!("{CHANGE}host: 127.0.0.1:{port}\r\norigin: http://127.0.0.1:{port}\r\n");
-    assert_eq!(call(&rig, "POST /api/v1/topics", &own, &topic).status, 200);
+    let same_origin =
+        format!("{MUTATION_HEADERS}host: 127.0.0.1:{port}\r\norigin: http://127.0.0.1:{port}\r\n");
+    assert_eq!(
+        call(&rig, "POST /api/v1/topics", &same_origin, &topic).status,
+        200
+    );
 }
 
 #[test]
@@ -607,9 +617,9 @@ fn a_browser_gets_the_console_at_any_path() {
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'; script-src 'self';"));
     assert_eq!(page.header("x-content-type-options"), Some("nosniff"));
-    let known = format!("if-none-match: {}\r\n", page.header("etag").unwrap());
-    let again = call(&rig, "GET /ui/topics/orders", &known, "");
-    assert_eq!((again.status, again.body.len()), (304, 0));
+    let conditional = format!("if-none-match: {}\r\n", page.header("etag").unwrap());
+    let revalidated = call(&rig, "GET /ui/topics/orders", &conditional, "");
+    assert_eq!((revalidated.status, revalidated.body.len()), (304, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -627,10 +637,13 @@ async fn the_console_requires_login_on_a_secured_cluster() {
     );
     assert_eq!(call(&rig, "GET /api/v1/topics", "", "").status, 401);
     assert_eq!(call(&rig, "GET /ui/", "", "").status, 200);
-    let wrong = json!({"user": "admin", "password": "wrong"});
-    let wrong = change(&rig, "POST session", &wrong);
+    let wrong_password = json!({"user": "admin", "password": "wrong"});
+    let wrong_password = change(&rig, "POST session", &wrong_password);
     assert_eq!(
-        (wrong.status, wrong.header("www-authenticate")),
+        (
+            wrong_password.status,
+            wrong_password.header("www-authenticate")
+        ),
         (401, Some("Session"))
     );
     let login = json!({"user": "admin", "password": password_of("admin")});
@@ -646,7 +659,7 @@ async fn the_console_requires_login_on_a_secured_cluster() {
         call(&rig, "GET /api/v1/topics", &cookie, "").json()["total"],
         2
     );
-    let with_cookie = format!("{CHANGE}{cookie}");
+    let with_cookie = format!("{MUTATION_HEADERS}{cookie}");
     let topic = json!({"name": "t"}).to_string();
     assert_eq!(
         call(&rig, "POST /api/v1/topics", &with_cookie, &topic).status,
@@ -659,7 +672,7 @@ async fn the_console_requires_login_on_a_secured_cluster() {
         .await
         .unwrap();
     let alice = BASE64_STANDARD.encode(format!("alice:{}", password_of("alice")));
-    let alice = format!("{CHANGE}authorization: Basic {alice}\r\n");
+    let alice = format!("{MUTATION_HEADERS}authorization: Basic {alice}\r\n");
     for (line, status) in [
         ("GET /api/v1/topics", 200),
         ("GET /api/v1/groups", 200),

@@ -49,16 +49,16 @@ async fn corruption_loses_only_the_affected_batch() {
         }
     }
     let read = texts(&records);
-    let mut whole: Vec<String> = (0..RECORDS).map(|number| number.to_string()).collect();
-    whole.push("after".to_owned());
-    let all = whole.len();
-    whole.retain(|value| read.contains(value));
-    let lost = all - whole.len();
+    let mut expected: Vec<String> = (0..RECORDS).map(|number| number.to_string()).collect();
+    expected.push("after".to_owned());
+    let total = expected.len();
+    expected.retain(|value| read.contains(value));
+    let lost = total - expected.len();
     assert!(lost <= 1, "{lost} records are lost");
     let missing = (0_u64..).zip(&records).find(|(at, it)| it.offset.0 != *at);
     let missing = missing.map(|(at, _)| (Offset(at), Offset(at)));
     assert_eq!(reported, Vec::from_iter(missing), "told once, of each");
-    assert_eq!(read, whole, "in their order");
-    let kept = path.parent().unwrap().join("lost-records");
-    assert_eq!(kept.exists(), lost > 0);
+    assert_eq!(read, expected, "in their order");
+    let lost_records_dir = path.parent().unwrap().join("lost-records");
+    assert_eq!(lost_records_dir.exists(), lost > 0);
 }

@@ -12,7 +12,7 @@ use crate::raw::{Raw, Stream, frame};
 use crate::rig::{Rig, log_of};
 
 /// A connection to the shard that does not own `log`.
-async fn wrong(rig: &Rig, log: LogId) -> Raw {
+async fn connect_to_non_owner(rig: &Rig, log: LogId) -> Raw {
     let shards = rig.broker().shards();
     let other = (log.shard(shards).0 + 1) % shards.get();
     Raw::connect(rig.addr(), other, shards.get()).await
@@ -29,7 +29,7 @@ async fn rig_with_topic() -> (Rig, LogId) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_are_forwarded_to_the_owner_in_order() {
     let (rig, log) = rig_with_topic().await;
-    let raw = wrong(&rig, log).await;
+    let raw = connect_to_non_owner(&rig, log).await;
     let (mut produce, opened) = raw.produce(log, Acks::All).await;
     assert!(!opened.on_owning_shard);
     let from = OffsetSpec::Earliest;
@@ -56,31 +56,31 @@ async fn frames_are_forwarded_to_the_owner_in_order() {
     let first = Frame::check_stored(&bytes, log.checksum_seed()).unwrap();
     assert_eq!(first.header().base_offset, Offset(0));
     let text = rig.client().await.metrics().await.unwrap();
-    let counted = text
+    let is_counted = text
         .lines()
         .any(|line| line.starts_with("millrace_streams_foreign_total") && line.ends_with(" 2"));
-    assert!(counted, "{text}");
+    assert!(is_counted, "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unread_stream_delays_no_other_and_resumes_in_order() {
     let (rig, log) = rig_with_topic().await;
-    let (raw, from) = (wrong(&rig, log).await, OffsetSpec::Earliest);
+    let (raw, from) = (connect_to_non_owner(&rig, log).await, OffsetSpec::Earliest);
     let (unread, _) = raw.consume(ConsumeOpen { log, from }).await;
     let (read, _) = raw.consume(ConsumeOpen { log, from }).await;
     let (mut produce, _) = raw.produce(log, Acks::All).await;
     // The sizes are on both sides of the flow control thresholds.
     let frames =
         [10, 40 << 10, 100 << 10, 300 << 10].map(|len| frame(log, &[&"y".repeat(len)], None));
-    let all = || frames.iter().cycle().zip((0..48).map(Offset));
-    for (frame, _) in all() {
+    let all_frames = || frames.iter().cycle().zip((0..48).map(Offset));
+    for (frame, _) in all_frames() {
         produce.send.write_all(frame).await.unwrap();
     }
-    for (_, offset) in all() {
+    for (_, offset) in all_frames() {
         assert_eq!(produce.ack().await.unwrap().base_offset, offset);
     }
     for mut stream in [read, unread] {
-        for (frame, offset) in all() {
+        for (frame, offset) in all_frames() {
             let mut bytes = vec![0; frame.len()];
             stream.read(&mut bytes).await.unwrap();
             let stored = Frame::check_stored(&bytes, log.checksum_seed()).unwrap();
@@ -92,7 +92,7 @@ async fn an_unread_stream_delays_no_other_and_resumes_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_are_forwarded() {
     let (rig, log) = rig_with_topic().await;
-    let raw = wrong(&rig, log).await;
+    let raw = connect_to_non_owner(&rig, log).await;
     let (mut produce, _) = raw.produce(log, Acks::All).await;
     let mut broken = frame(log, &["broken"], None).to_vec();
     let last = broken.len() - 20;
@@ -113,7 +113,7 @@ async fn errors_are_forwarded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_are_handled_by_the_owner() {
     let (rig, log) = rig_with_topic().await;
-    let raw = wrong(&rig, log).await;
+    let raw = connect_to_non_owner(&rig, log).await;
     let Response::Partition(state) = raw.request(&Request::DescribePartition { log }).await else {
         panic!("no state")
     };
@@ -129,7 +129,7 @@ async fn requests_are_handled_by_the_owner() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topic_deletion_ends_forwarded_streams() {
     let (rig, log) = rig_with_topic().await;
-    let raw = wrong(&rig, log).await;
+    let raw = connect_to_non_owner(&rig, log).await;
     let (mut produce, _) = raw.produce(log, Acks::All).await;
     let from = OffsetSpec::Earliest;
     let (mut consume, _) = raw.consume(ConsumeOpen { log, from }).await;
@@ -156,11 +156,11 @@ async fn mutual_forwarding_does_not_deadlock_on_memory() {
         of_shards.entry(log.shard(shards)).or_insert(log);
     }
     assert_eq!(of_shards.len(), 2, "both shards own something");
-    let mut both = Vec::new();
+    let mut tasks = Vec::new();
     for log in of_shards.into_values() {
-        let raw = wrong(&rig, log).await;
+        let raw = connect_to_non_owner(&rig, log).await;
         let (produce, _) = raw.produce(log, Acks::All).await;
-        both.push(tokio::spawn(async move {
+        tasks.push(tokio::spawn(async move {
             let _connection = raw;
             let frame = frame(log, &["y".repeat(150 << 10).as_str()], None);
             let Stream { mut send, mut recv } = produce;
@@ -169,18 +169,18 @@ async fn mutual_forwarding_does_not_deadlock_on_memory() {
                     send.write_all(&frame).await.unwrap();
                 }
             };
-            let hearing = async {
+            let read_acks = async {
                 for _ in 0..FRAMES {
                     let mut ack = [0; ACK_LEN];
                     recv.read_exact(&mut ack).await.unwrap();
                     assert_eq!(Ack::from_bytes(&ack).error(), ErrorCode::None);
                 }
             };
-            tokio::join!(sending, hearing);
+            tokio::join!(sending, read_acks);
         }));
     }
-    for one in both {
-        let ended = tokio::time::timeout(Duration::from_secs(30), one).await;
+    for task in tasks {
+        let ended = tokio::time::timeout(Duration::from_secs(30), task).await;
         ended.expect("nobody waits for ever").unwrap();
     }
 }
@@ -194,7 +194,7 @@ async fn an_unread_stream_releases_memory_under_pressure() {
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();
     let log = log_of(&client, "t", 0).await;
-    let (raw, from) = (wrong(&rig, log).await, OffsetSpec::Earliest);
+    let (raw, from) = (connect_to_non_owner(&rig, log).await, OffsetSpec::Earliest);
     let (mut unread, _) = raw.consume(ConsumeOpen { log, from }).await;
     let (mut read, _) = raw.consume(ConsumeOpen { log, from }).await;
     let (mut produce, _) = raw.produce(log, Acks::All).await;
@@ -206,6 +206,6 @@ async fn an_unread_stream_releases_memory_under_pressure() {
         let stored = Frame::check_stored(&bytes, log.checksum_seed()).unwrap();
         assert_eq!(stored.header().base_offset, offset);
     }
-    let all = unread.read(&mut vec![0; 40 * frame.len()]).await;
-    assert_eq!(all, Err(ErrorCode::RequestTimedOut));
+    let result = unread.read(&mut vec![0; 40 * frame.len()]).await;
+    assert_eq!(result, Err(ErrorCode::RequestTimedOut));
 }

@@ -49,17 +49,17 @@ async fn every_stage_of_a_batch_is_counted() {
         "datagrams",
         "cache_hits",
     ] {
-        let counted = metrics.lines().any(|line| {
+        let is_counted = metrics.lines().any(|line| {
             line.starts_with(&format!("millrace_{counter}_total")) && !line.ends_with(" 0")
         });
-        assert!(counted, "nothing is counted for {counter}:\n{metrics}");
+        assert!(is_counted, "nothing is counted for {counter}:\n{metrics}");
     }
     for stage in ["receive", "queue", "append", "device", "ack"] {
         let label = format!("stage=\"{stage}\"");
-        let counted = metrics
+        let is_counted = metrics
             .lines()
             .any(|line| line.contains("_count") && line.contains(&label) && !line.ends_with(" 0"));
-        assert!(counted, "nothing is recorded for {stage}:\n{metrics}");
+        assert!(is_counted, "nothing is recorded for {stage}:\n{metrics}");
     }
 }
 
@@ -124,7 +124,7 @@ fn the_index_links_to_all_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_partition_is_reported_and_the_broker_stays_ready() {
+async fn a_corrupt_partition_is_reported_and_the_broker_stays_ready() {
     let mut rig = Rig::start();
     let client = rig.client().await;
     client.create_topic("orders", Some(1), &[]).await.unwrap();

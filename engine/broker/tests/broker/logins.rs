@@ -55,15 +55,18 @@ const READ: i8 = 3;
 const WRITE: i8 = 4;
 
 async fn allow(admin: &Client, rules: Vec<AccessRule>) {
-    let all = RuleFilter {
+    let filter = RuleFilter {
         principal: Some("User:alice".to_owned()),
         ..RuleFilter::default()
     };
-    admin.exchange_access_rules(vec![all], rules).await.unwrap();
+    admin
+        .exchange_access_rules(vec![filter], rules)
+        .await
+        .unwrap();
 }
 
-pub(crate) fn code<T>(responded: Result<T, ClientError>) -> ErrorCode {
-    match responded {
+pub(crate) fn code<T>(result: Result<T, ClientError>) -> ErrorCode {
+    match result {
         Ok(_) => ErrorCode::None,
         Err(error) => error.code(),
     }
@@ -91,8 +94,8 @@ async fn a_login_grants_exactly_the_permissions_of_its_user() {
         .create_user("alice", stored("alice"), false)
         .await
         .unwrap();
-    let again = admin.create_user("alice", stored("alice"), false).await;
-    assert_eq!(code(again), ErrorCode::DuplicateResource);
+    let duplicate = admin.create_user("alice", stored("alice"), false).await;
+    assert_eq!(code(duplicate), ErrorCode::DuplicateResource);
     let alice = connect_as(&rig, "alice").await;
     let options = || ConsumerOptions::new("t").from(OffsetSpec::Earliest);
     // Without Describe, the topic's existence is hidden from her.
@@ -111,12 +114,12 @@ async fn a_login_grants_exactly_the_permissions_of_its_user() {
         code(alice.create_user("eve", stored("eve"), true).await),
         ErrorCode::ClusterAuthorizationFailed
     );
-    let wrong = ConnectOptions {
+    let wrong_password = ConnectOptions {
         credentials: Some(Credentials::new("alice", "guessed")),
         ..rig.options()
     };
-    let wrong = code(Client::connect(wrong).await);
-    assert_eq!(wrong, ErrorCode::SaslAuthenticationFailed);
+    let wrong_password = code(Client::connect(wrong_password).await);
+    assert_eq!(wrong_password, ErrorCode::SaslAuthenticationFailed);
     let unknown_user = code(Client::connect(options_of(&rig, "nobody")).await);
     assert_eq!(unknown_user, ErrorCode::SaslAuthenticationFailed);
 }
@@ -169,8 +172,8 @@ async fn revocation_ends_streams_and_user_deletion_closes_connections() {
         "{ended:?}"
     );
     admin.delete_user("alice").await.unwrap();
-    let gone = code(alice.metadata(None).await);
-    assert_eq!(gone, ErrorCode::SaslAuthenticationFailed);
+    let after_deletion = code(alice.metadata(None).await);
+    assert_eq!(after_deletion, ErrorCode::SaslAuthenticationFailed);
     assert_eq!(
         code(admin.delete_user("admin").await),
         ErrorCode::InvalidRequest,
@@ -226,8 +229,11 @@ async fn with_required_logins_the_first_user_comes_from_a_file() {
             assert!(response.starts_with("HTTP/1.1 200"), "{page}: {response}");
         }
     }
-    let wrong = get(&rig, "/metrics", Some(("admin", "guessed")));
-    assert!(wrong.starts_with("HTTP/1.1 401"), "{wrong}");
+    let wrong_password = get(&rig, "/metrics", Some(("admin", "guessed")));
+    assert!(
+        wrong_password.starts_with("HTTP/1.1 401"),
+        "{wrong_password}"
+    );
     let alice = get(&rig, "/metrics", Some(("alice", &password_of("alice"))));
     assert!(alice.starts_with("HTTP/1.1 403"), "{alice}");
 

@@ -41,7 +41,7 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
     client.create_topic("t", Some(2), &[]).await.unwrap();
     send(&client, "t", 40).await;
     assert_eq!(consume_all(&client, "t").await.len(), 40);
-    let all = document(&rig, "&per=shard");
+    let per_shard = document(&rig, "&per=shard");
     for stage in [
         Stage::Socket,
         Stage::Receive,
@@ -51,38 +51,44 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
         Stage::Ack,
         Stage::Total,
     ] {
-        assert_eq!(count(&all, stage), 40, "{stage:?}");
-        let shards = all
+        assert_eq!(count(&per_shard, stage), 40, "{stage:?}");
+        let shards = per_shard
             .shards
             .iter()
             .map(|shard| shard.stage(stage).unwrap().count());
         assert_eq!(shards.sum::<u64>(), 40, "the shards add up");
     }
-    assert_eq!(all.shards.len(), 2);
-    let batches = all
+    assert_eq!(per_shard.shards.len(), 2);
+    let batches = per_shard
         .shards
         .iter()
         .map(|shard| shard.counters["produced_batches"]);
     assert_eq!(batches.sum::<u64>(), 40);
-    assert!(all.sum_of_produce_medians_us().unwrap() > 0.0);
-    let nanos = |stage: &Stage| all.stage(*stage).unwrap().sum_ns;
+    assert!(per_shard.sum_of_produce_medians_us().unwrap() > 0.0);
+    let nanos = |stage: &Stage| per_shard.stage(*stage).unwrap().sum_ns;
     assert_eq!(
         Stage::PRODUCE.iter().map(nanos).sum::<u64>(),
         nanos(&Stage::Total)
     );
-    assert_eq!(all.breakdown.median().unwrap().count, 4);
+    assert_eq!(per_shard.breakdown.median().unwrap().count, 4);
     let metrics = body(&rig, "/metrics");
-    for way in ["produced", "consumed"] {
-        let line = format!("millrace_topic_{way}_records_total{{topic=\"t\"}} 40\n");
+    for direction in ["produced", "consumed"] {
+        let line = format!("millrace_topic_{direction}_records_total{{topic=\"t\"}} 40\n");
         assert!(metrics.contains(&line), "{metrics}");
     }
-    let bytes = |name: &str| all.shards.iter().map(|it| it.counters[name]).sum::<u64>();
+    let bytes = |name: &str| {
+        per_shard
+            .shards
+            .iter()
+            .map(|it| it.counters[name])
+            .sum::<u64>()
+    };
     assert_eq!(bytes("produced"), bytes("consumed"));
     assert!(nanos(&Stage::Socket) > 0, "datagrams have timestamps");
-    let one = document(&rig, "&shard=1&stage=device");
-    let counts = one.stage(Stage::Device).unwrap();
-    assert_eq!(Some(counts), all.shards[1].stage(Stage::Device));
-    assert_eq!(one.stages.len(), 1);
+    let filtered = document(&rig, "&shard=1&stage=device");
+    let counts = filtered.stage(Stage::Device).unwrap();
+    assert_eq!(Some(counts), per_shard.shards[1].stage(Stage::Device));
+    assert_eq!(filtered.stages.len(), 1);
 
     let json = client
         .observe("/hist?format=json&window=10m")
@@ -122,15 +128,16 @@ async fn counts_are_never_lost() {
     let mut before = [0; 4];
     for _ in 0..3 {
         send(&client, "t", 5).await;
-        let all = document(&rig, "&per=shard");
+        let per_shard = document(&rig, "&per=shard");
         let now = names.map(|name| {
-            all.shards
+            per_shard
+                .shards
                 .iter()
                 .map(|shard| shard.counters[name])
                 .sum::<u64>()
         });
-        let rose = now.iter().zip(before).all(|(now, before)| *now > before);
-        assert!(rose, "{names:?}: {before:?}, then {now:?}");
+        let has_increased = now.iter().zip(before).all(|(now, before)| *now > before);
+        assert!(has_increased, "{names:?}: {before:?}, then {now:?}");
         before = now;
     }
 }
@@ -229,12 +236,12 @@ async fn an_unavailable_report_is_explained() {
         assert!(error.contains(reason), "{path}: {error}");
     }
     assert!(client.observe("/else").await.is_err());
-    let well = "/troubles?format=message&topic=t&partition=0";
-    assert_eq!(client.observe(well).await.unwrap(), "");
+    let healthy_path = "/troubles?format=message&topic=t&partition=0";
+    assert_eq!(client.observe(healthy_path).await.unwrap(), "");
 }
 
 /// Connects as a Kafka client with this client id.
-fn hello(rig: &Rig, client_id: &str) -> TcpStream {
+fn connect_kafka(rig: &Rig, client_id: &str) -> TcpStream {
     let mut stream = TcpStream::connect(rig.broker().kafka().unwrap()).unwrap();
     let hello = ApiVersionsRequest {
         client_software_name: "a-library".to_owned(),
@@ -262,15 +269,15 @@ async fn connections_are_listed_with_their_activity() {
     let client = rig.client().await;
     client.create_topic("t", Some(1), &[]).await.unwrap();
     send(&client, "t", 10).await;
-    let kafka = hello(&rig, "one\ntwo\r\x1b[2J");
+    let kafka = connect_kafka(&rig, "one\ntwo\r\x1b[2J");
     let document = body(&rig, "/connections?format=json");
     let document: ConnectionsDocument = serde_json::from_str(&document).unwrap();
     assert_eq!(document.total, document.connections.len() as u64);
-    let of = |protocol: &str| -> Vec<&ConnectionEntry> {
-        let all = document.connections.iter();
-        all.filter(|it| it.protocol == protocol).collect()
+    let by_protocol = |protocol: &str| -> Vec<&ConnectionEntry> {
+        let connections = document.connections.iter();
+        connections.filter(|it| it.protocol == protocol).collect()
     };
-    let [entry] = of("kafka")[..] else {
+    let [entry] = by_protocol("kafka")[..] else {
         panic!("one connection of Kafka's in {document:?}");
     };
     assert_eq!(entry.peer, kafka.local_addr().unwrap().to_string());
@@ -279,7 +286,7 @@ async fn connections_are_listed_with_their_activity() {
     assert_eq!(entry.software_version.as_deref(), Some("1.2"));
     assert_eq!((entry.requests, entry.answered), (1, 1));
     assert!(entry.bytes_in > 0 && entry.bytes_out > entry.bytes_in);
-    let native = of("native");
+    let native = by_protocol("native");
     assert!(
         native
             .iter()
@@ -305,7 +312,11 @@ async fn connections_are_listed_with_their_activity() {
 #[test]
 fn kafka_requests_are_timed_by_api() {
     let rig = Rig::start();
-    let _connections = [hello(&rig, "a"), hello(&rig, "b"), hello(&rig, "c")];
+    let _connections = [
+        connect_kafka(&rig, "a"),
+        connect_kafka(&rig, "b"),
+        connect_kafka(&rig, "c"),
+    ];
     assert_eq!(document(&rig, "").requests["ApiVersions"].count(), 3);
     assert!(body(&rig, "/hist").contains("\nApiVersions "));
     let line = "millrace_kafka_request_duration_seconds_count{api=\"ApiVersions\"} 3\n";

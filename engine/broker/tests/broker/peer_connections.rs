@@ -17,7 +17,7 @@ use millrace_net::tls::PeerFault;
 use millrace_net::transport::{Connection, RecvStream, SendStream};
 use millrace_net::{
     ConnectionLimits, EndpointOptions, Forwarding, PeerFiles, PeerIdentity, ShardEndpoint,
-    SocketGroup, SocketOptions, TransportLimits, bind_group, proven_peer,
+    SocketGroup, SocketOptions, TransportLimits, authenticated_peer, bind_group,
 };
 use millrace_replication::cluster::{
     Cluster, Command, Endpoint, FeatureRange, PeerAddress, Registration,
@@ -61,12 +61,12 @@ where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    let how = Start {
+    let options = Start {
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,
     };
-    let running = millrace_runtime::start(&how, test);
+    let running = millrace_runtime::start(&options, test);
     running.unwrap().join().unwrap()
 }
 
@@ -109,7 +109,7 @@ impl StubBroker {
                 while let Some(connection) = endpoint.accept().await {
                     accepted
                         .borrow_mut()
-                        .push((shard, proven_peer(&connection)));
+                        .push((shard, authenticated_peer(&connection)));
                     spawn(Class::Foreground, serve(connection, sender.clone())).detach();
                 }
             }));
@@ -226,7 +226,7 @@ fn peers(ca: &CertificateAuthority, voters: &[Voter]) -> Peers {
 /// Builds an image in which a broker has this address and shard count.
 fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
     let mut image = Cluster::default();
-    let found = Command::CreateCluster {
+    let create = Command::CreateCluster {
         cluster: CLUSTER,
         level: 1,
     };
@@ -244,7 +244,7 @@ fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
         shards,
         features: FeatureRange { least: 1, most: 1 },
     });
-    image.apply(Index(1), &found).unwrap();
+    image.apply(Index(1), &create).unwrap();
     image.apply(Index(2), &register).unwrap();
     image
 }
@@ -253,13 +253,13 @@ fn image(broker: BrokerId, addr: SocketAddr, shards: u8) -> Cluster {
 fn concurrent_callers_share_one_connection() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
-        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
-        let peers = peers(&ca, &[voter(TWO, called.addr)]);
+        let remote = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let peers = peers(&ca, &[voter(TWO, remote.addr)]);
         let (first, second) = zip(peers.connection(TWO, FIRST), peers.connection(TWO, FIRST)).await;
         assert_eq!(first.unwrap().stable_id(), second.unwrap().stable_id());
         let third = peers.connection(TWO, FIRST).await.unwrap();
-        assert_eq!(peers.proven_broker(&third), Some(TWO));
-        assert_eq!(called.accepted(1).await, [(FIRST, Some(name(ONE)))]);
+        assert_eq!(peers.authenticated_broker(&third), Some(TWO));
+        assert_eq!(remote.accepted(1).await, [(FIRST, Some(name(ONE)))]);
     });
 }
 
@@ -267,9 +267,9 @@ fn concurrent_callers_share_one_connection() {
 fn a_cancelled_caller_passes_the_attempt_to_the_next() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
-        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
-        let peers = peers(&ca, &[voter(TWO, called.addr)]);
-        let given_up = async {
+        let remote = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let peers = peers(&ca, &[voter(TWO, remote.addr)]);
+        let cancelled = async {
             or(
                 async { drop(peers.connection(TWO, FIRST).await) },
                 futures_lite::future::yield_now(),
@@ -281,10 +281,10 @@ fn a_cancelled_caller_passes_the_attempt_to_the_next() {
                 futures_lite::future::yield_now().await;
                 peers.connection(TWO, FIRST).await
             },
-            given_up,
+            cancelled,
         )
         .await;
-        assert_eq!(peers.proven_broker(&connection.unwrap()), Some(TWO));
+        assert_eq!(peers.authenticated_broker(&connection.unwrap()), Some(TWO));
     });
 }
 
@@ -292,22 +292,22 @@ fn a_cancelled_caller_passes_the_attempt_to_the_next() {
 fn a_connection_reaches_the_requested_shard() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
-        let called = StubBroker::start(&identity(&ca, TWO), 3, 0);
-        let peers = peers(&ca, &[voter(TWO, called.addr)]);
-        let held = peers.connection(TWO, FIRST).await.unwrap();
+        let remote = StubBroker::start(&identity(&ca, TWO), 3, 0);
+        let peers = peers(&ca, &[voter(TWO, remote.addr)]);
+        let existing = peers.connection(TWO, FIRST).await.unwrap();
         let unknown = peers.connection(TWO, ShardId(2)).await;
         assert!(matches!(unknown, Err(PeerError::NoSuchShard { .. })));
-        peers.learn(&image(TWO, called.addr, 3));
+        peers.learn(&image(TWO, remote.addr, 3));
         for shard in [ShardId(2), ShardId(1)] {
             peers.connection(TWO, shard).await.unwrap();
         }
-        let accepted = called.accepted(3).await;
+        let accepted = remote.accepted(3).await;
         let mut shards: Vec<u8> = accepted.iter().map(|(shard, _)| shard.0).collect();
         shards.sort_unstable();
         assert_eq!(shards, [0, 1, 2]);
         // The broker has left the cluster, so its connections are closed.
         peers.learn(&Cluster::default());
-        assert_eq!(held.closed().await, ConnectionError::LocallyClosed);
+        assert_eq!(existing.closed().await, ConnectionError::LocallyClosed);
     });
 }
 
@@ -316,21 +316,21 @@ fn an_outdated_shard_count_does_not_misroute_connections() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
         for (before, now) in [(1, 2), (1, 7), (2, 3), (4, 8), (5, 3), (8, 5), (2, 1)] {
-            let called = StubBroker::start(&identity(&ca, TWO), now, 0);
+            let remote = StubBroker::start(&identity(&ca, TWO), now, 0);
             let peers = peers(&ca, &[]);
-            peers.learn(&image(TWO, called.addr, before));
+            peers.learn(&image(TWO, remote.addr, before));
             for shard in 0..now {
                 if shard == before {
-                    peers.learn(&image(TWO, called.addr, now));
+                    peers.learn(&image(TWO, remote.addr, now));
                     peers.add_addresses(&[PeerAddress {
                         broker: TWO,
-                        host: called.addr.ip().to_string(),
-                        port: called.addr.port(),
+                        host: remote.addr.ip().to_string(),
+                        port: remote.addr.port(),
                         shards: before,
                     }]);
                 }
                 peers.connection(TWO, ShardId(shard)).await.unwrap();
-                let accepted = called.accepted(usize::from(shard) + 1).await;
+                let accepted = remote.accepted(usize::from(shard) + 1).await;
                 let (reached, _) = accepted.last().unwrap();
                 assert_eq!(reached.0, shard, "from {before} to {now} shards");
             }
@@ -342,8 +342,8 @@ fn an_outdated_shard_count_does_not_misroute_connections() {
 fn messages_arrive_in_order_and_requests_get_responses() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
-        let called = StubBroker::start(&identity(&ca, TWO), 2, 0);
-        let controllers = ControllerPeers::new(peers(&ca, &[voter(TWO, called.addr)]), |_, _| {});
+        let remote = StubBroker::start(&identity(&ca, TWO), 2, 0);
+        let controllers = ControllerPeers::new(peers(&ca, &[voter(TWO, remote.addr)]), |_, _| {});
         for message in ["one", "two", "three"] {
             controllers.send(TWO, Bytes::from_static(message.as_bytes()));
         }
@@ -351,11 +351,11 @@ fn messages_arrive_in_order_and_requests_get_responses() {
         controllers.send(TWO, long.clone());
         for expected in ["one", "two", "three"] {
             assert_eq!(
-                called.message().await,
+                remote.message().await,
                 (ONE, Bytes::from_static(expected.as_bytes()))
             );
         }
-        assert_eq!(called.message().await.1, long);
+        assert_eq!(remote.message().await.1, long);
         let response = controllers
             .call(TWO, Bytes::from_static(b"abc"))
             .await
@@ -367,7 +367,7 @@ fn messages_arrive_in_order_and_requests_get_responses() {
             .unwrap_err();
         assert_eq!(rejection.code, ErrorCode::NotController);
         assert_eq!(rejection.message, "broker 3 leads");
-        assert_eq!(called.accepted(1).await, [(FIRST, Some(name(ONE)))]);
+        assert_eq!(remote.accepted(1).await, [(FIRST, Some(name(ONE)))]);
     });
 }
 
@@ -375,16 +375,16 @@ fn messages_arrive_in_order_and_requests_get_responses() {
 fn a_stream_that_was_rejected_is_opened_again() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
-        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
-        let controllers = ControllerPeers::new(peers(&ca, &[voter(TWO, called.addr)]), |_, _| {});
+        let remote = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let controllers = ControllerPeers::new(peers(&ca, &[voter(TWO, remote.addr)]), |_, _| {});
         controllers.send(TWO, Bytes::from_static(REJECTED));
-        let again = async {
+        let resend = async {
             loop {
                 controllers.send(TWO, Bytes::from_static(b"again"));
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        let message = or(async { called.message().await }, again).await;
+        let message = or(async { remote.message().await }, resend).await;
         assert_eq!(message.1, "again");
     });
 }
@@ -398,21 +398,21 @@ struct RunningBroker {
 }
 
 impl RunningBroker {
-    fn begin(identity: &PeerIdentity, port: u16) -> Self {
+    fn start(identity: &PeerIdentity, port: u16) -> Self {
         let identity = identity.clone();
-        let (started, begins) = flume::bounded(1);
-        let (end, ends) = flume::bounded::<()>(1);
+        let (started, started_receiver) = flume::bounded(1);
+        let (end, stop_receiver) = flume::bounded::<()>(1);
         let thread = std::thread::spawn(move || {
             run(move || async move {
-                let called = StubBroker::start(&identity, 1, port);
+                let remote = StubBroker::start(&identity, 1, port);
                 started
-                    .send((called.addr, called.messages.clone()))
+                    .send((remote.addr, remote.messages.clone()))
                     .unwrap();
-                ends.recv_async().await.unwrap();
-                called.stop().await;
+                stop_receiver.recv_async().await.unwrap();
+                remote.stop().await;
             });
         });
-        let (addr, messages) = begins.recv().unwrap();
+        let (addr, messages) = started_receiver.recv().unwrap();
         Self {
             addr,
             messages,
@@ -431,7 +431,7 @@ impl RunningBroker {
 fn a_restarted_broker_is_reconnected() {
     let ca = CertificateAuthority::new("ours");
     let two = identity(&ca, TWO);
-    let running = RunningBroker::begin(&two, 0);
+    let running = RunningBroker::start(&two, 0);
     let addr = running.addr;
     run(move || async move {
         let peers = peers(&ca, &[voter(TWO, addr)]);
@@ -451,8 +451,8 @@ fn a_restarted_broker_is_reconnected() {
             "{}",
             rejection.message
         );
-        let running = RunningBroker::begin(&two, addr.port());
-        let again = async {
+        let running = RunningBroker::start(&two, addr.port());
+        let resend = async {
             loop {
                 controllers.send(TWO, Bytes::from_static(b"after"));
                 sleep(Duration::from_millis(50)).await;
@@ -460,7 +460,7 @@ fn a_restarted_broker_is_reconnected() {
         };
         let message = or(
             async { running.messages.recv_async().await.unwrap() },
-            again,
+            resend,
         )
         .await;
         assert_eq!(message.1, "after");
@@ -483,8 +483,8 @@ fn an_unresponsive_peer_is_disconnected() {
     let (thaw, thawed) = flume::bounded::<()>(1);
     let silent = std::thread::spawn(move || {
         run(move || async move {
-            let called = StubBroker::start(&two, 1, 0);
-            addr_sender.send(called.addr).unwrap();
+            let remote = StubBroker::start(&two, 1, 0);
+            addr_sender.send(remote.addr).unwrap();
             frozen.recv_async().await.unwrap();
             // Nothing runs on this executor meanwhile, as if the process were stopped.
             thawed.recv().unwrap();
@@ -498,7 +498,7 @@ fn an_unresponsive_peer_is_disconnected() {
         let error = peers.connection(TWO, FIRST).await.unwrap_err();
         let is_silence = matches!(
             error,
-            PeerError::Late { .. } | PeerError::Unreachable { .. }
+            PeerError::TimedOut { .. } | PeerError::Unreachable { .. }
         );
         assert!(is_silence, "{error}");
         thaw.send(()).unwrap();
@@ -511,14 +511,14 @@ fn a_peer_with_the_wrong_identity_is_rejected() {
     run(|| async {
         let ca = CertificateAuthority::new("ours");
         let three = BrokerId(3);
-        let called = StubBroker::start(&identity(&ca, TWO), 1, 0);
-        let peers = peers(&ca, &[voter(three, called.addr)]);
+        let remote = StubBroker::start(&identity(&ca, TWO), 1, 0);
+        let peers = peers(&ca, &[voter(three, remote.addr)]);
         let error = peers.connection(three, FIRST).await.unwrap_err();
         let fault = match error {
             PeerError::Certificate { fault, .. } => fault,
             other => panic!("{other}"),
         };
-        assert_eq!(fault, PeerFault::AnotherBroker);
+        assert_eq!(fault, PeerFault::WrongBroker);
         let error = peers.connection(BrokerId(9), FIRST).await.unwrap_err();
         assert!(matches!(error, PeerError::Unknown(BrokerId(9))), "{error}");
         assert!(

@@ -174,8 +174,8 @@ async fn a_standalone_broker_has_no_peers() {
 async fn an_unauthenticated_peer_is_not_treated_as_a_broker() {
     let ca = CertificateAuthority::new("ours");
     let rig = member(&ca);
-    let without = Raw::connect(rig.addr(), 0, 2).await;
-    assert_is_no_peer(&without, TWO, CLUSTER).await;
+    let no_certificate = Raw::connect(rig.addr(), 0, 2).await;
+    assert_is_no_peer(&no_certificate, TWO, CLUSTER).await;
     let other_cluster = peer(&rig, &ca, name(TWO, OTHER_CLUSTER)).await;
     assert_is_no_peer(&other_cluster, TWO, CLUSTER).await;
 }
@@ -188,8 +188,8 @@ async fn a_peer_with_a_false_identity_is_rejected() {
     let stolen = quorum_open(THREE, CLUSTER);
     let code = rejection(&two, StreamKind::Quorum, &stolen).await;
     assert_eq!(code, ErrorCode::ClusterAuthorizationFailed);
-    let elsewhere = quorum_open(TWO, OTHER_CLUSTER);
-    let code = rejection(&two, StreamKind::Quorum, &elsewhere).await;
+    let other_cluster = quorum_open(TWO, OTHER_CLUSTER);
+    let code = rejection(&two, StreamKind::Quorum, &other_cluster).await;
     assert_eq!(code, ErrorCode::InconsistentClusterId);
     let stolen = replica_open(THREE, CLUSTER);
     let code = rejection(&two, StreamKind::Replicate, &stolen).await;
@@ -204,8 +204,8 @@ async fn invalid_peer_messages_do_no_harm() {
     // Send invalid messages, and then one whose declared length is too large.
     let open = encode(StreamKind::Quorum, &quorum_open(TWO, CLUSTER)).unwrap();
     let mut bytes = BytesMut::from(&open[..]);
-    for nonsense in [&b""[..], b"x", &[0xff; 300]] {
-        put_quorum_message(&mut bytes, nonsense);
+    for garbage in [&b""[..], b"x", &[0xff; 300]] {
+        put_quorum_message(&mut bytes, garbage);
     }
     let too_long = u32::try_from(MAX_MESSAGE_LEN).unwrap() + 1;
     bytes.extend_from_slice(&too_long.to_le_bytes());
@@ -220,9 +220,9 @@ async fn invalid_peer_messages_do_no_harm() {
     };
     let code = rejection(&two, StreamKind::ReplicaRoute, &route).await;
     assert_eq!(code, ErrorCode::InvalidRequest);
-    for nonsense in [vec![], vec![1], vec![0xff; 300]] {
+    for garbage in [vec![], vec![1], vec![0xff; 300]] {
         assert_ne!(
-            request(&two, &Request::Peer(nonsense)).await,
+            request(&two, &Request::Peer(garbage)).await,
             ErrorCode::None
         );
     }

@@ -11,8 +11,8 @@ use millrace_client::{
 use millrace_engine::config::Security;
 use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{
-    NATIVE_APIS, NativeApi, Need, On, RejectedBy, RequiredPermission, Requirement, When,
-    required_native_permissions,
+    Condition, DenialMode, NATIVE_APIS, NativeApi, Need, RequiredPermission, Requirement,
+    ResourceScope, required_native_permissions,
 };
 use millrace_wire::{
     ConsumeOpen, GroupCommit, GroupHeartbeat, JOIN_EPOCH, NO_EPOCH, ProduceOpen, QueueCommand,
@@ -45,7 +45,7 @@ enum SampleRequest {
 /// A request and the required permissions that apply to it.
 struct Sample {
     request: SampleRequest,
-    when: &'static [When],
+    when: &'static [Condition],
     /// Text that may appear in the response only if the client is authorized.
     shown: &'static str,
     topic: &'static str,
@@ -61,16 +61,22 @@ impl Sample {
         }
     }
 
-    fn when(self, when: &'static [When]) -> Self {
-        Self { when, ..self }
+    fn with_conditions(self, conditions: &'static [Condition]) -> Self {
+        Self {
+            when: conditions,
+            ..self
+        }
     }
 
-    fn shows(self, shown: &'static str) -> Self {
-        Self { shown, ..self }
+    fn with_protected_text(self, protected_text: &'static str) -> Self {
+        Self {
+            shown: protected_text,
+            ..self
+        }
     }
 
     fn rule(&self, right: RequiredPermission) -> AccessRule {
-        let (On::Named(kind) | On::Any(kind)) = right.on;
+        let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = right.on;
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
@@ -108,7 +114,7 @@ fn transaction(requested: TransactionRequest) -> Sample {
 }
 
 fn queue(requested: QueueRequest) -> Sample {
-    request(Request::Queue(Box::new(requested))).when(&[When::FindsTopics])
+    request(Request::Queue(Box::new(requested))).with_conditions(&[Condition::FindsTopics])
 }
 
 fn access(requested: AccessAsk) -> Sample {
@@ -179,10 +185,11 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         .into(),
         NativeApi::Metadata => {
             // The existence of a topic is hidden from unauthorized clients, even if they name it.
-            let requested = |topics| request(Request::Metadata { topics }).shows("name: \"t\"");
+            let requested =
+                |topics| request(Request::Metadata { topics }).with_protected_text("name: \"t\"");
             vec![
-                requested(None).when(&[When::FindsTopics]),
-                requested(Some(vec![t()])).when(&[When::NamesTopics]),
+                requested(None).with_conditions(&[Condition::FindsTopics]),
+                requested(Some(vec![t()])).with_conditions(&[Condition::NamesTopics]),
             ]
         }
         NativeApi::CreateTopic => vec![Sample {
@@ -196,12 +203,12 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         }],
         NativeApi::DeleteTopic => vec![request(Request::DeleteTopic { name: t() })],
         NativeApi::AlterTopic => vec![
-            request(alter(Some(2), Vec::new())).when(&[When::ChangesPartitions]),
+            request(alter(Some(2), Vec::new())).with_conditions(&[Condition::ChangesPartitions]),
             request(alter(
                 None,
                 vec![("retention.ms".to_owned(), Some("5000000".to_owned()))],
             ))
-            .when(&[When::ChangesSettings]),
+            .with_conditions(&[Condition::ChangesSettings]),
         ],
         NativeApi::DescribeTopic => vec![request(Request::DescribeTopic { name: t() })],
         NativeApi::DeleteRecords => vec![request(Request::DeleteRecords { log, before: None })],
@@ -232,10 +239,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             };
             let beat = |heartbeat| group(GroupRequest::Heartbeat(heartbeat));
             vec![
-                beat(heartbeat).when(&[When::NamesTopics]),
+                beat(heartbeat).with_conditions(&[Condition::NamesTopics]),
                 beat(by_pattern)
-                    .when(&[When::FindsTopics])
-                    .shows("topic: \"t\""),
+                    .with_conditions(&[Condition::FindsTopics])
+                    .with_protected_text("topic: \"t\""),
             ]
         }
         NativeApi::GroupCommit => vec![group(GroupRequest::Commit(commit()))],
@@ -253,18 +260,18 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 partitions,
             };
             vec![
-                group(fetch(Some(partitions()))).when(&[When::NamesTopics]),
+                group(fetch(Some(partitions()))).with_conditions(&[Condition::NamesTopics]),
                 group(fetch(None))
-                    .when(&[When::FindsTopics])
-                    .shows("topic: \"t\""),
+                    .with_conditions(&[Condition::FindsTopics])
+                    .with_protected_text("topic: \"t\""),
             ]
         }
         NativeApi::ListGroups => vec![
-            group(GroupRequest::List).shows("group: \"g\""),
+            group(GroupRequest::List).with_protected_text("group: \"g\""),
             group(GroupRequest::ListAfter {
                 after: String::new(),
             })
-            .shows("group: \"g\""),
+            .with_protected_text("group: \"g\""),
         ],
         NativeApi::DescribeGroup => vec![group(GroupRequest::Describe { group: g() })],
         NativeApi::DeleteGroup => vec![group(GroupRequest::Delete { group: g() })],
@@ -277,7 +284,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 group: q(),
                 member: "m".to_owned(),
             };
-            vec![Sample::new(SampleRequest::Queue(open, log)).when(&[When::NamesTopics])]
+            vec![
+                Sample::new(SampleRequest::Queue(open, log))
+                    .with_conditions(&[Condition::NamesTopics]),
+            ]
         }
         NativeApi::QueueHeartbeat => vec![queue(QueueRequest::Heartbeat {
             group: q(),
@@ -286,10 +296,10 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
             topics: vec![t()],
         })],
         NativeApi::DescribeQueue => {
-            vec![queue(QueueRequest::Describe { group: q() }).shows("topic: \"t\"")]
+            vec![queue(QueueRequest::Describe { group: q() }).with_protected_text("topic: \"t\"")]
         }
         NativeApi::DescribeQueueConfigs => {
-            vec![queue(QueueRequest::Configs { group: q() }).shows("dlq.t")]
+            vec![queue(QueueRequest::Configs { group: q() }).with_protected_text("dlq.t")]
         }
         NativeApi::AlterQueueConfigs => vec![queue(QueueRequest::Alter {
             group: q(),
@@ -306,7 +316,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 group: q(),
                 from: None,
             })
-            .shows("letters: []")
+            .with_protected_text("letters: []")
         }],
         NativeApi::Redrive => vec![Sample {
             topic: "*",
@@ -315,7 +325,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
                 skip_unusable: false,
                 until: None,
             })
-            .shows("sent: 0")
+            .with_protected_text("sent: 0")
         }],
         NativeApi::DescribeDelays => vec![
             queue(QueueRequest::MaxDelay { topic: t() }),
@@ -338,18 +348,18 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         }
         NativeApi::ListTransactions => {
             let after = String::new();
-            vec![transaction(TransactionRequest::List { after }).shows("id: \"g\"")]
+            vec![transaction(TransactionRequest::List { after }).with_protected_text("id: \"g\"")]
         }
         NativeApi::Observe => vec![
-            request(Request::Metrics).when(&[When::FindsTopics]),
+            request(Request::Metrics).with_conditions(&[Condition::FindsTopics]),
             request(Request::Observe {
                 path: "/slow".to_owned(),
             })
-            .when(&[When::FindsTopics]),
+            .with_conditions(&[Condition::FindsTopics]),
             request(Request::Observe {
                 path: "/troubles?format=message&topic=t&partition=0".to_owned(),
             })
-            .when(&[When::NamesTopics]),
+            .with_conditions(&[Condition::NamesTopics]),
         ],
         NativeApi::DescribeCluster => {
             let requests = [
@@ -428,7 +438,7 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
         }
         // The other login requests are covered by the login tests.
         NativeApi::Login => vec![request(Request::Introduce { client_id: t() })],
-        NativeApi::BetweenBrokers => vec![
+        NativeApi::InterBroker => vec![
             request(Request::Peer(Vec::new())),
             request(Request::Logs(Box::new(
                 millrace_wire::LogRequest::Describe(vec![(log, None)]),
@@ -467,21 +477,21 @@ fn samples(api: NativeApi, log: LogId) -> Vec<Sample> {
     }
 }
 
-struct Cast {
+struct Fixture {
     admin: Client,
     unprivileged: Raw,
     /// Deviations from the permission table.
-    faults: Vec<String>,
+    violations: Vec<String>,
 }
 
-impl Cast {
+impl Fixture {
     /// Replaces the user's ACLs with these.
     async fn allow(&self, rules: Vec<AccessRule>) {
-        let all = RuleFilter {
+        let filter = RuleFilter {
             principal: Some(PRINCIPAL.to_owned()),
             ..RuleFilter::default()
         };
-        let exchanged = self.admin.exchange_access_rules(vec![all], rules);
+        let exchanged = self.admin.exchange_access_rules(vec![filter], rules);
         exchanged.await.unwrap();
     }
 
@@ -548,7 +558,7 @@ impl Cast {
         let log = self.prepare().await;
         let sample = &samples(api, log)[at];
         let needs = match required_native_permissions(api) {
-            Requirement::Nothing => {
+            Requirement::Unrestricted => {
                 self.allow(Vec::new()).await;
                 let text = self.call(sample).await;
                 assert!(rejections(&text).is_empty(), "{api:?}: {text}");
@@ -557,18 +567,19 @@ impl Cast {
             Requirement::Broker => return self.check_denied_to_all(api, sample).await,
             Requirement::Needs(needs) => needs,
         };
-        let applies = |need: &&Need| need.when == When::Always || sample.when.contains(&need.when);
+        let applies =
+            |need: &&Need| need.when == Condition::Always || sample.when.contains(&need.when);
         let needs: Vec<&Need> = needs.iter().filter(applies).collect();
         assert!(!needs.is_empty(), "{api:?} needs something");
         self.allow(Vec::new()).await;
         let text = self.call(sample).await;
-        let is_left_out = |need: &&Need| need.rejection == RejectedBy::LeftOut;
+        let is_left_out = |need: &&Need| need.rejection == DenialMode::LeftOut;
         let is_rejected = match needs.iter().all(is_left_out) {
             true => rejections(&text).is_empty() && !text.contains(sample.shown),
             false => !rejections(&text).is_empty(),
         };
         if !is_rejected {
-            self.faults
+            self.violations
                 .push(format!("{api:?} without any right: {text}"));
         }
         let first = |need: &Need| sample.rule(need.any_of[0]);
@@ -578,15 +589,15 @@ impl Cast {
             self.allow(rules).await;
             let text = self.call(sample).await;
             let is_reported = match missing.rejection {
-                RejectedBy::Each(code) | RejectedBy::Whole(code) | RejectedBy::Part(code) => {
+                DenialMode::Each(code) | DenialMode::Whole(code) | DenialMode::Part(code) => {
                     rejections(&text).contains(&code)
                 }
-                RejectedBy::LeftOut => rejections(&text).is_empty() && !text.contains(sample.shown),
+                DenialMode::LeftOut => rejections(&text).is_empty() && !text.contains(sample.shown),
             };
             // A permission that another one implies cannot be missing.
             let is_implied = implies(&needs, at);
             if !is_reported && !is_implied {
-                self.faults
+                self.violations
                     .push(format!("{api:?} without {missing:?}: {text}"));
             }
         }
@@ -599,14 +610,14 @@ impl Cast {
             self.allow(rules.collect()).await;
             let text = self.call(sample).await;
             if !rejections(&text).is_empty() || !text.contains(sample.shown) {
-                self.faults
+                self.violations
                     .push(format!("{api:?} with {alternative}: {text}"));
             }
         }
     }
 
     async fn check_denied_to_all(&mut self, api: NativeApi, sample: &Sample) {
-        let all = ResourceType::ALL.iter().map(|kind| AccessRule {
+        let all_rules = ResourceType::ALL.iter().map(|kind| AccessRule {
             resource: kind.number(),
             name: match kind {
                 ResourceType::Cluster => Acl::CLUSTER.to_owned(),
@@ -618,10 +629,10 @@ impl Cast {
             operation: 2,
             permission: 3,
         });
-        self.allow(all.collect()).await;
+        self.allow(all_rules.collect()).await;
         let text = self.call(sample).await;
         if !rejections(&text).contains(&ErrorCode::ClusterAuthorizationFailed) {
-            self.faults.push(format!("{api:?} by a user: {text}"));
+            self.violations.push(format!("{api:?} by a user: {text}"));
         }
     }
 }
@@ -630,13 +641,13 @@ impl Cast {
 /// implies Describe.
 fn implies(needs: &[&Need], at: usize) -> bool {
     use millrace_replication::cluster::Operation as O;
-    let wanted = needs[at].any_of[0];
-    let describes = wanted.operation == O::Describe;
+    let required = needs[at].any_of[0];
+    let is_describe = required.operation == O::Describe;
     let mut others = needs.iter().enumerate().filter(|(other, _)| *other != at);
     others.any(|(_, need)| {
         let other = need.any_of[0];
         let implies = [O::Read, O::Write, O::Delete, O::Alter].contains(&other.operation);
-        other == wanted || other.on == wanted.on && describes && implies
+        other == required || other.on == required.on && is_describe && implies
     })
 }
 
@@ -646,25 +657,25 @@ fn rejections(text: &str) -> Vec<ErrorCode> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     let is_group = text.starts_with("Group(") || text.starts_with("Error(");
     let reported: Vec<&str> = words.filter(|_| is_group).collect();
-    let has = |code: &ErrorCode| reported.contains(&(*code as i16).to_string().as_str());
-    REJECTIONS.into_iter().filter(has).collect()
+    let has_code = |code: &ErrorCode| reported.contains(&(*code as i16).to_string().as_str());
+    REJECTIONS.into_iter().filter(has_code).collect()
 }
 
 /// Returns the required permissions of a request that no sample covers.
-fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<When> {
+fn without_sample(api: NativeApi, samples: &[Sample]) -> Vec<Condition> {
     let Requirement::Needs(needs) = required_native_permissions(api) else {
         return Vec::new();
     };
     let kinds = needs.iter().map(|need| need.when);
-    let has_sample = |when: &When| {
-        let is_covered = samples.iter().any(|sample| sample.when.contains(when));
-        is_covered || *when == When::Always
+    let has_sample = |condition: &Condition| {
+        let is_covered = samples.iter().any(|sample| sample.when.contains(condition));
+        is_covered || *condition == Condition::Always
     };
-    kinds.filter(|when| !has_sample(when)).collect()
+    kinds.filter(|condition| !has_sample(condition)).collect()
 }
 
 /// Starts a broker that applies ACLs to anonymous clients, with an administrator and such a client.
-async fn start() -> (Rig, Cast) {
+async fn start() -> (Rig, Fixture) {
     let (rig, mut config) = crate::admission::start(|_| {});
     let local = rig.client().await;
     local
@@ -673,10 +684,10 @@ async fn start() -> (Rig, Cast) {
         .unwrap();
     config.security = Security::Optional;
     rig.broker().reconfigure(&config);
-    let cast = Cast {
+    let cast = Fixture {
         admin: connect_as(&rig, "admin").await,
         unprivileged: Raw::connect(rig.addr(), 0, 2).await,
-        faults: Vec::new(),
+        violations: Vec::new(),
     };
     (rig, cast)
 }
@@ -697,7 +708,7 @@ async fn each_request_requires_exactly_the_permissions_in_the_table() {
             cast.check(*api, at).await;
         }
     }
-    assert!(cast.faults.is_empty(), "{}", cast.faults.join("\n"));
+    assert!(cast.violations.is_empty(), "{}", cast.violations.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

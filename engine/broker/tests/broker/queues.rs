@@ -227,9 +227,9 @@ async fn only_a_copy_can_redrive_a_deleted_record() {
     );
     let result = client.redrive("workers", true).await.unwrap();
     assert_eq!((result.sent, result.skipped), (1, 1));
-    let back = consume_all(&client, "jobs").await.remove(0);
+    let redriven = consume_all(&client, "jobs").await.remove(0);
     assert_eq!(
-        (back.key, back.value, back.headers),
+        (redriven.key, redriven.value, redriven.headers),
         (record.key, record.value, record.headers)
     );
 }

@@ -41,13 +41,13 @@ async fn assert_serves(rig: &Rig, raw: &Raw, log: LogId) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_topics_and_partitions_are_reported() {
     let (rig, raw, log) = rig_with_topic(&[]).await;
-    let beyond = LogId {
+    let unknown_partition = LogId {
         partition: PartitionId(1),
         ..log
     };
     let rejected = [
         (UNKNOWN, ErrorCode::UnknownTopicId),
-        (beyond, ErrorCode::UnknownTopicOrPartition),
+        (unknown_partition, ErrorCode::UnknownTopicOrPartition),
     ];
     for (log, code) in rejected {
         let open = ProduceOpen {
@@ -108,20 +108,20 @@ async fn an_offset_out_of_range_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_stream_headers_are_rejected() {
     let (rig, raw, log) = rig_with_topic(&[]).await;
-    let good = millrace_wire::encode(
+    let valid = millrace_wire::encode(
         StreamKind::Produce,
         &ProduceOpen {
             log,
             acks: Acks::All,
         },
     );
-    let good = good.unwrap().to_vec();
-    let with = |at: usize, byte: u8| {
-        let mut bytes = good.clone();
+    let valid = valid.unwrap().to_vec();
+    let with_byte = |at: usize, byte: u8| {
+        let mut bytes = valid.clone();
         bytes[at] = byte;
         bytes
     };
-    let mut flipped = good.clone();
+    let mut flipped = valid.clone();
     // The last byte of the archive holds the acks. Set it to an invalid value.
     let tail = flipped.len() - 8..;
     flipped[tail].fill(0xFF);
@@ -130,18 +130,18 @@ async fn invalid_stream_headers_are_rejected() {
             b"GET / HTTP/1.1\r\n\r\n".to_vec(),
             ErrorCode::InvalidRequest,
         ),
-        (with(4, 3), ErrorCode::UnsupportedVersion),
-        (with(6, 9), ErrorCode::InvalidRequest),
-        (with(11, 0xFF), ErrorCode::InvalidRequest),
-        (with(12, 1), ErrorCode::InvalidRequest),
+        (with_byte(4, 3), ErrorCode::UnsupportedVersion),
+        (with_byte(6, 9), ErrorCode::InvalidRequest),
+        (with_byte(11, 0xFF), ErrorCode::InvalidRequest),
+        (with_byte(12, 1), ErrorCode::InvalidRequest),
         (flipped, ErrorCode::InvalidRequest),
     ];
     for (bytes, code) in rejected {
         let mut stream = raw.open_with(&bytes).await;
         assert_eq!(stream.rejection().await, code, "{bytes:02x?}");
     }
-    for cut in [0, 1, 15, good.len() - 1] {
-        let mut stream = raw.open_with(&good[..cut]).await;
+    for cut in [0, 1, 15, valid.len() - 1] {
+        let mut stream = raw.open_with(&valid[..cut]).await;
         stream.send.finish().unwrap();
         assert_eq!(
             stream.rejection().await,
@@ -208,11 +208,11 @@ async fn a_broken_header_ends_the_stream() {
     };
     let mut flipped = frame(log, &["a"], None).to_vec();
     flipped[9] ^= 1;
-    let mut endless = frame(log, &["a"], None).to_vec();
-    endless[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
+    let mut oversized = frame(log, &["a"], None).to_vec();
+    oversized[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
     let garbage = vec![0xAA; 500];
     let of_another_log = frame(other, &["a"], None).to_vec();
-    for bytes in [flipped, endless, garbage, of_another_log] {
+    for bytes in [flipped, oversized, garbage, of_another_log] {
         let (mut stream, _) = raw.produce(log, Acks::All).await;
         stream.send.write_all(&bytes).await.unwrap();
         assert_eq!(reset_of(stream).await, ErrorCode::CorruptMessage);

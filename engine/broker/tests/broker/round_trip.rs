@@ -16,14 +16,14 @@ fn lines(count: usize) -> Vec<String> {
 async fn every_compression_codec_round_trips() {
     let rig = Rig::start();
     let client = rig.client().await;
-    let all = [
+    let codecs = [
         Compression::None,
         Compression::Gzip,
         Compression::Snappy,
         Compression::Lz4,
         Compression::Zstd,
     ];
-    for compression in all {
+    for compression in codecs {
         let topic = format!("topic-{compression:?}");
         client.create_topic(&topic, Some(1), &[]).await.unwrap();
         let options = ProducerOptions {
@@ -71,17 +71,17 @@ async fn every_partition_has_its_own_order() {
     }
     let records = consume_all(&client, "t").await;
     for partition in 0..7 {
-        let of = records
+        let partition_records = records
             .iter()
             .filter(|record| record.partition == PartitionId(partition));
-        let of: Vec<_> = of.cloned().collect();
+        let partition_records: Vec<_> = partition_records.cloned().collect();
         let sent: Vec<_> = (0..100)
             .map(|at| (at * 7 + partition).to_string())
             .collect();
-        assert_eq!(texts(&of), sent);
+        assert_eq!(texts(&partition_records), sent);
         assert!(
             (0..)
-                .zip(&of)
+                .zip(&partition_records)
                 .all(|(offset, record)| record.offset.0 == offset)
         );
     }

@@ -107,13 +107,13 @@ async fn damaged_metadata_fails_startup_and_releases_resources() {
     drop(client);
     tokio::task::block_in_place(|| rig.shut_down());
     let path = segment(&rig.data_dir().join("metadata"));
-    let whole = std::fs::read(&path).unwrap();
-    let mut damaged = whole.clone();
+    let original = std::fs::read(&path).unwrap();
+    let mut damaged = original.clone();
     damaged[200] ^= 1;
     std::fs::write(&path, damaged).unwrap();
     let rejected = tokio::task::block_in_place(|| rig.start_rejected());
     assert!(matches!(rejected, StartError::Metadata(_)), "{rejected}");
-    std::fs::write(&path, whole).unwrap();
+    std::fs::write(&path, original).unwrap();
     tokio::task::block_in_place(|| rig.restart());
     assert_eq!(
         rig.client()

@@ -24,7 +24,7 @@ async fn rig_with_topic() -> (Rig, LogId) {
 }
 
 /// Sends as fast as the broker reads, and checks every acknowledgement.
-async fn none_is_rejected(rig: &Rig, log: LogId, shard: u8) {
+async fn assert_all_accepted(rig: &Rig, log: LogId, shard: u8) {
     let raw = Raw::connect(rig.addr(), shard, rig.broker().shards().get()).await;
     let (stream, _) = raw.produce(log, Acks::All).await;
     let Stream { mut send, mut recv } = stream;
@@ -52,7 +52,7 @@ async fn none_is_rejected(rig: &Rig, log: LogId, shard: u8) {
 async fn a_saturating_producer_gets_backpressure() {
     let (rig, log) = rig_with_topic().await;
     let owner = log.shard(rig.broker().shards()).0;
-    none_is_rejected(&rig, log, owner).await;
+    assert_all_accepted(&rig, log, owner).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,5 +60,5 @@ async fn a_saturating_forwarded_producer_gets_backpressure() {
     let (rig, log) = rig_with_topic().await;
     let shards = rig.broker().shards();
     let other = (log.shard(shards).0 + 1) % shards.get();
-    none_is_rejected(&rig, log, other).await;
+    assert_all_accepted(&rig, log, other).await;
 }

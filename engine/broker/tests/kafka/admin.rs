@@ -115,8 +115,8 @@ fn topic_creation_errors_match_kafka_also_in_a_dry_run() {
             "{topic:?}"
         );
     }
-    let twice = [topic("t"), topic("t")];
-    assert_eq!(create(&mut kafka, &twice), [ErrorCode::InvalidRequest]);
+    let duplicates = [topic("t"), topic("t")];
+    assert_eq!(create(&mut kafka, &duplicates), [ErrorCode::InvalidRequest]);
     // Auto-creation rejects these names too.
     for (name, code) in [
         ("a_b_c", ErrorCode::InvalidTopicException),
@@ -189,24 +189,24 @@ fn a_topic_is_deleted_once() {
     let (_rig, mut kafka) = start();
     let id = kafka.topic("t").topic_id;
     kafka.topic("u");
-    let named = |name: &str| DeleteTopicState {
+    let by_name = |name: &str| DeleteTopicState {
         name: Some(name.to_owned()),
         ..DeleteTopicState::default()
     };
-    let identified = DeleteTopicState {
+    let by_id = DeleteTopicState {
         name: None,
         topic_id: id,
     };
     let request = DeleteTopicsRequest {
         topics: vec![
-            named("t"),
-            identified.clone(),
+            by_name("t"),
+            by_id.clone(),
             DeleteTopicState {
                 name: None,
                 ..DeleteTopicState::default()
             },
-            named("u"),
-            named("x"),
+            by_name("u"),
+            by_name("x"),
         ],
         timeout_ms: 10_000,
         ..DeleteTopicsRequest::default()
@@ -214,9 +214,18 @@ fn a_topic_is_deleted_once() {
     let response = call!(kafka, 6, DeleteTopics, request);
     let codes = response.responses.iter();
     let codes: Vec<_> = codes.map(|it| ErrorCode::from_i16(it.error_code)).collect();
-    let twice = ErrorCode::InvalidRequest;
+    let duplicate_error = ErrorCode::InvalidRequest;
     let absent = ErrorCode::UnknownTopicOrPartition;
-    assert_eq!(codes, [twice, twice, twice, ErrorCode::None, absent]);
+    assert_eq!(
+        codes,
+        [
+            duplicate_error,
+            duplicate_error,
+            duplicate_error,
+            ErrorCode::None,
+            absent
+        ]
+    );
 }
 
 #[test]

@@ -118,14 +118,18 @@ fn each_listener_has_its_own_logins() {
     let offered = handshake(&mut connect_to(&rig, "APPS"), 1, "SCRAM-SHA-256");
     let only_plain = vec!["PLAIN".to_owned()];
     assert_eq!(offered, (ErrorCode::UnsupportedSaslMechanism, only_plain));
-    for (name, own) in [("APPS", "app"), ("TOOLS", "tool"), ("STORED", "alice")] {
+    for (name, listener_user) in [("APPS", "app"), ("TOOLS", "tool"), ("STORED", "alice")] {
         assert!(!is_served(&mut connect_to(&rig, name)), "{name}");
         for user in ["app", "tool", "alice", "nobody"] {
             let admitted = log_in(&rig, name, user);
-            assert_eq!(admitted.is_some(), user == own, "{user} on {name}");
+            assert_eq!(
+                admitted.is_some(),
+                user == listener_user,
+                "{user} on {name}"
+            );
         }
         // Without an authorizer, every admitted client has full access.
-        let mut admitted = log_in(&rig, name, own).unwrap();
+        let mut admitted = log_in(&rig, name, listener_user).unwrap();
         admitted.produce("t", 0, batch(&["x"]));
     }
     let (code, message) = create_acl(&mut inside, "alice", Permission::Allow);
@@ -151,8 +155,8 @@ fn the_session_lifetime_is_that_of_the_listener() {
         let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
             panic!("another response");
         };
-        let found = (response.error_code, response.session_lifetime_ms);
-        assert_eq!(found, (0, lifetime_ms), "{name}");
+        let actual = (response.error_code, response.session_lifetime_ms);
+        assert_eq!(actual, (0, lifetime_ms), "{name}");
     }
 }
 
@@ -161,12 +165,12 @@ fn a_reload_that_removes_a_jaas_user_closes_its_connections() {
     let (rig, mut config) = start(|config| {
         config.named_listeners = vec![jaas_listener("APPS", &["stays", "leaves"])];
     });
-    let mut stays = log_in(&rig, "APPS", "stays").unwrap();
-    let mut leaves = log_in(&rig, "APPS", "leaves").unwrap();
+    let mut retained = log_in(&rig, "APPS", "stays").unwrap();
+    let mut removed = log_in(&rig, "APPS", "leaves").unwrap();
     config.named_listeners[0].plain_users.remove("leaves");
     rig.broker().reconfigure(&config);
-    assert!(leaves.is_closed());
-    assert!(is_served(&mut stays));
+    assert!(removed.is_closed());
+    assert!(is_served(&mut retained));
     assert!(log_in(&rig, "APPS", "leaves").is_none());
 }
 
@@ -271,8 +275,8 @@ fn handshake_version_0_is_followed_by_unframed_messages() {
     let mut admin = attempt(&format!("\0admin\0{}", password_of("admin")));
     assert!(admin.receive_frame().unwrap().is_empty());
     assert_eq!(admin.topic("t").error_code, 0);
-    for wrong in ["\0admin\0guessed", "\x01", ""] {
-        assert!(attempt(wrong).is_closed(), "{wrong:?}");
+    for invalid in ["\0admin\0guessed", "\x01", ""] {
+        assert!(attempt(invalid).is_closed(), "{invalid:?}");
     }
     let mut skips_login = connect(&rig);
     handshake(&mut skips_login, 0, "PLAIN");

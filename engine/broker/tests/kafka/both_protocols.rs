@@ -92,20 +92,20 @@ async fn topic_errors_match_in_both_protocols() {
 async fn a_topic_that_cannot_grow_keeps_its_settings() {
     let (_rig, client, _) = start().await;
     client.create_topic("t", Some(3), &[]).await.unwrap();
-    let wanted = [("retention.ms", Some("5000"))];
-    let rejected = client.alter_topic("t", Some(2), &wanted).await;
+    let changes = [("retention.ms", Some("5000"))];
+    let rejected = client.alter_topic("t", Some(2), &changes).await;
     assert_eq!(rejected.unwrap_err().code(), ErrorCode::InvalidPartitions);
     let is_set = async || {
         let topic = client.describe_topic("t").await.unwrap();
         let mut settings = topic.configs.into_iter();
-        let found = settings.find(|it| it.name == "retention.ms").unwrap();
-        (topic.partitions.len(), !found.is_default)
+        let setting = settings.find(|it| it.name == "retention.ms").unwrap();
+        (topic.partitions.len(), !setting.is_default)
     };
     assert_eq!(is_set().await, (3, false));
-    client.alter_topic("t", Some(4), &wanted).await.unwrap();
+    client.alter_topic("t", Some(4), &changes).await.unwrap();
     assert_eq!(is_set().await, (4, true));
-    let slip = client.alter_topic("t", None, &[("retention", None)]).await;
-    assert_eq!(slip.unwrap_err().code(), ErrorCode::InvalidConfig);
+    let misspelled = client.alter_topic("t", None, &[("retention", None)]).await;
+    assert_eq!(misspelled.unwrap_err().code(), ErrorCode::InvalidConfig);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -68,9 +68,9 @@ fn each_transaction_of_a_batch_is_added_to_or_verified_separately() {
         (4, ErrorCode::InvalidTxnState),
         (5, ErrorCode::TransactionAbortable),
     ] {
-        let both = [&a, &b].map(|it| entry(it, true, ["t", "u"]));
+        let entries = [&a, &b].map(|it| entry(it, true, ["t", "u"]));
         assert_eq!(
-            send(version, both.into()),
+            send(version, entries.into()),
             [ErrorCode::None, absent, absent, absent]
         );
     }

@@ -81,7 +81,7 @@ fn cleanup_policy_is_a_list_with_a_broker_default() {
         let described = described(&mut kafka, "t", policy);
         assert_eq!(described.value.as_deref(), Some(expected));
         assert_eq!(described.config_type, LIST);
-        let synonyms = described.synonyms.iter().map(|one| &one.name[..]);
+        let synonyms = described.synonyms.iter().map(|synonym| &synonym.name[..]);
         assert!(synonyms.eq([policy, "log.cleanup.policy"]));
     }
     for rejected in [(SET, "shred"), (APPEND, "shred")] {

@@ -8,7 +8,9 @@ use millrace_kafka::ApiKey;
 use millrace_model::batch::BATCH_HEADER_LEN;
 use millrace_model::{BatchSpec, Compression, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 
-use crate::client::{Kafka, PRODUCE, end_of, keyed, only, produce_request, produced, with_keys};
+use crate::client::{
+    Kafka, PRODUCE, end_of, keyed, produce_request, produced, single_result, with_keys,
+};
 use crate::rig::{Rig, consume_all, producer};
 
 /// Longer than a compaction pass takes. Only a hang reaches it.
@@ -48,19 +50,19 @@ fn records_without_a_key_are_rejected_and_reported() {
         let bad = keyed(&records, &compressed(compression));
         for version in [7, 8, 12] {
             let request = produce_request(-1, "t", [(0, Some(bad.clone()))]);
-            let rejected = only(kafka.call(version, request));
+            let rejected = single_result(kafka.call(version, request));
             assert_eq!(rejected.error_code, ErrorCode::InvalidRecord as i16);
-            let named = rejected.record_errors.iter().map(|one| one.batch_index);
-            let named: Vec<i32> = named.collect();
+            let indexes = rejected.record_errors.iter().map(|error| error.batch_index);
+            let indexes: Vec<i32> = indexes.collect();
             let (expected, has_message) = match version {
                 7 => (vec![], false),
                 _ => (vec![1, 3], true),
             };
-            assert_eq!(named, expected, "version {version}");
+            assert_eq!(indexes, expected, "version {version}");
             assert_eq!(rejected.error_message.is_some(), has_message);
         }
-        let good = keyed(&records[..1], &compressed(compression));
-        kafka.produce("t", 0, good);
+        let valid = keyed(&records[..1], &compressed(compression));
+        kafka.produce("t", 0, valid);
     }
     let stored = with_keys(&kafka.fetch("t", 0, 0));
     assert_eq!(stored.len(), Compression::ALL.len());
@@ -98,16 +100,16 @@ fn slow_validation_preserves_batch_order() {
 fn an_unreadable_batch_is_rejected() {
     let (_rig, mut kafka) = start();
     let long = "\0".repeat(1 << 20);
-    let whole = keyed(&[(Some("k"), Some(&long))], &compressed(Compression::Gzip));
+    let original = keyed(&[(Some("k"), Some(&long))], &compressed(Compression::Gzip));
     // A gzip stream may consist of several concatenated members.
-    let (header, records) = whole.split_at(BATCH_HEADER_LEN);
+    let (header, records) = original.split_at(BATCH_HEADER_LEN);
     let mut bomb = [header, &records.repeat(102)].concat();
     let len = i32::try_from(bomb.len() - 12).unwrap();
     bomb[8..12].copy_from_slice(&len.to_be_bytes());
     let crc = crc32c::crc32c(&bomb[21..]);
     bomb[17..21].copy_from_slice(&crc.to_be_bytes());
     let request = produce_request(-1, "t", [(0, Some(bomb.into()))]);
-    let rejected = only(kafka.call(PRODUCE, request));
+    let rejected = single_result(kafka.call(PRODUCE, request));
     assert_eq!(rejected.error_code, ErrorCode::MessageTooLarge as i16);
     assert!(rejected.error_message.unwrap().contains("decompress"));
 }
@@ -142,7 +144,7 @@ fn update(
     topic: &str,
     (keys, rounds): (usize, usize),
 ) -> BTreeMap<String, String> {
-    let mut left = BTreeMap::new();
+    let mut expected = BTreeMap::new();
     for round in 0..rounds {
         for key in 0..keys {
             let (name, value) = (
@@ -153,12 +155,12 @@ fn update(
             let record = (Some(&name[..]), (!is_deleted).then_some(&value[..]));
             kafka.produce(topic, 0, keyed(&[record], &BatchSpec::default()));
             match is_deleted {
-                true => left.remove(&name),
-                false => left.insert(name, value),
+                true => expected.remove(&name),
+                false => expected.insert(name, value),
             };
         }
     }
-    left
+    expected
 }
 
 /// Reads a whole partition over the Kafka protocol.
@@ -167,15 +169,15 @@ fn read_all(
     topic: &str,
     end: u64,
 ) -> Vec<(u64, Option<String>, Option<String>)> {
-    let (mut next, mut all) = (0, Vec::new());
+    let (mut next, mut all_records) = (0, Vec::new());
     while next < end {
         let data = kafka.fetch(topic, 0, i64::try_from(next).unwrap());
         assert!(!data.records.is_empty(), "stalled at {next} of {end}");
         next = end_of(&data);
-        all.extend(with_keys(&data));
+        all_records.extend(with_keys(&data));
     }
-    assert!(all.is_sorted_by(|a, b| a.0 < b.0), "offsets grow");
-    all
+    assert!(all_records.is_sorted_by(|a, b| a.0 < b.0), "offsets grow");
+    all_records
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,26 +191,26 @@ async fn both_protocols_read_the_latest_record_of_each_key() {
     let end = (keys * rounds) as u64;
     let started_at = Instant::now();
     let compacted = loop {
-        let all = read_all(&mut kafka, "t", end);
+        let all_records = read_all(&mut kafka, "t", end);
         // Records in the open segment are not compacted.
-        if all.len() < 4 * keys {
-            break all;
+        if all_records.len() < 4 * keys {
+            break all_records;
         }
         assert!(
             started_at.elapsed() < TIMEOUT,
             "{} records are left",
-            all.len()
+            all_records.len()
         );
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
-    assert_eq!(state_of(compacted), expected);
+    assert_eq!(latest_values(compacted), expected);
     let native = |records: Vec<ConsumerRecord>| {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let records = records.into_iter().map(|record| {
             let key = record.key.map(|key| text(&key));
             (record.offset.0, key, record.value.map(|value| text(&value)))
         });
-        state_of(records.collect())
+        latest_values(records.collect())
     };
     assert_eq!(native(consume_all(&client, "t").await), expected);
     drop(client);
@@ -217,11 +219,11 @@ async fn both_protocols_read_the_latest_record_of_each_key() {
     let client = rig.client().await;
     assert_eq!(native(consume_all(&client, "t").await), expected);
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
-    assert_eq!(state_of(read_all(&mut kafka, "t", end)), expected);
+    assert_eq!(latest_values(read_all(&mut kafka, "t", end)), expected);
 }
 
 /// Returns the newest value of each key that is not deleted.
-fn state_of(records: Vec<(u64, Option<String>, Option<String>)>) -> BTreeMap<String, String> {
+fn latest_values(records: Vec<(u64, Option<String>, Option<String>)>) -> BTreeMap<String, String> {
     let mut state = BTreeMap::new();
     for (_, key, value) in records {
         match value {

@@ -19,20 +19,20 @@ fn connect(rig: &Rig) -> Kafka {
 }
 
 /// Returns how many connections this process can open, counting both ends.
-fn affordable(wanted: usize) -> usize {
+fn max_connections(requested: usize) -> usize {
     let open = std::fs::read_to_string("/proc/self/limits").unwrap();
     let line = open.lines().find(|line| line.starts_with("Max open files"));
     let soft = line
         .and_then(|line| line.split_whitespace().nth(3))
         .unwrap();
     let soft: usize = soft.parse().unwrap_or(usize::MAX);
-    wanted.min(soft.saturating_sub(400) / 2)
+    requested.min(soft.saturating_sub(400) / 2)
 }
 
 #[test]
 fn a_thousand_idle_connections_do_not_affect_other_clients() {
     let rig = Rig::start();
-    let silent: Vec<Kafka> = (0..affordable(1_000)).map(|_| connect(&rig)).collect();
+    let silent: Vec<Kafka> = (0..max_connections(1_000)).map(|_| connect(&rig)).collect();
     assert!(!silent.is_empty());
     let mut kafka = connect(&rig);
     kafka.topic("t");

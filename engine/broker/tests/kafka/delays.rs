@@ -8,7 +8,7 @@ use millrace_testkit::delays::{TOPIC, YEAR_MS, append, builder, create, delayed,
 use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{Flow, Producer};
 
-use crate::client::{Kafka, PRODUCE, compressed, keyed, only, produce_request};
+use crate::client::{Kafka, PRODUCE, compressed, keyed, produce_request, single_result};
 use crate::metrics::metric;
 use crate::rig::{Rig, consume_all, log_of, producer};
 
@@ -27,7 +27,7 @@ fn restart(rig: &mut Rig) -> Kafka {
 
 fn code(kafka: &mut Kafka, batch: Bytes) -> ErrorCode {
     let request = produce_request(-1, TOPIC, [(0, Some(batch))]);
-    ErrorCode::from_i16(only(kafka.call(PRODUCE, request)).error_code)
+    ErrorCode::from_i16(single_result(kafka.call(PRODUCE, request)).error_code)
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn one_invalid_delay_rejects_its_batch_in_every_codec() {
                 ..BatchSpec::default()
             });
             let request = produce_request(-1, TOPIC, [(0, Some(batch.unwrap().into()))]);
-            let rejected = only(kafka.call(PRODUCE, request));
+            let rejected = single_result(kafka.call(PRODUCE, request));
             assert_eq!(rejected.error_code, ErrorCode::InvalidRecord as i16);
             assert_eq!(rejected.record_errors[0].batch_index, 1);
         }
@@ -106,8 +106,8 @@ fn a_batch_that_expands_too_much_is_rejected() {
         code(&mut kafka, batch(17 << 20)),
         ErrorCode::MessageTooLarge
     );
-    let many = compressed(&vec![""; 131_073], Compression::Zstd);
-    assert_eq!(code(&mut kafka, many), ErrorCode::MessageTooLarge);
+    let too_many = compressed(&vec![""; 131_073], Compression::Zstd);
+    assert_eq!(code(&mut kafka, too_many), ErrorCode::MessageTooLarge);
     assert_eq!(code(&mut kafka, batch(500_000)), ErrorCode::None);
     assert_eq!(visible(&mut kafka, 0, 1)[0].len(), 500_000);
 }
@@ -117,8 +117,8 @@ async fn a_native_producer_gets_tickets_and_cannot_forge_them_or_the_cursor() {
     let (mut rig, mut kafka) = start(&[]);
     let native = producer(&rig.client().await, TOPIC).await;
     let send = async |record| native.send(record).await.unwrap().await;
-    let far = ProducerRecord::new("far").with_header(DELIVER_AFTER, YEAR_MS.to_string());
-    send(far).await.unwrap();
+    let far_future = ProducerRecord::new("far").with_header(DELIVER_AFTER, YEAR_MS.to_string());
+    send(far_future).await.unwrap();
     let forged = ProducerRecord::new("forged")
         .with_header(DELIVER_AFTER, "1")
         .with_header(CURSOR, "1;1000,9223372036854775807,1000")

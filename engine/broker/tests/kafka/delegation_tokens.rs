@@ -9,10 +9,10 @@ use millrace_security::delegation::DelegationKey;
 use millrace_testkit::poll::eventually;
 use ring::{digest, hmac, pbkdf2};
 
-use crate::client::{Kafka, batch, only, produce_request};
+use crate::client::{Kafka, batch, produce_request, single_result};
 use crate::listeners::cluster::start_three;
 use crate::logins::{connect, connect_as, set_password, take_password};
-use crate::quotas::limit;
+use crate::quotas::set_quota;
 use crate::rig::Rig;
 
 type Token = CreateDelegationTokenResponse;
@@ -197,7 +197,7 @@ fn a_token_has_the_permissions_of_its_owner_and_survives_a_restart() {
     // With two shards, at least one of three logins uses a cached credential.
     for _ in 0..3 {
         let request = produce_request(-1, "t", [(0, Some(batch(&["b"])))]);
-        let rejected = only(log_in(&rig, &of_alice).unwrap().call(9, request));
+        let rejected = single_result(log_in(&rig, &of_alice).unwrap().call(9, request));
         assert_eq!(
             rejected.error_code,
             ErrorCode::TopicAuthorizationFailed as i16
@@ -318,7 +318,7 @@ fn a_token_uses_the_quota_of_its_owner() {
     let [admin, ..] = &mut users(&rig);
     admin.topic("t");
     let token = create(admin, creation(None, &[])).unwrap();
-    limit(
+    set_quota(
         admin,
         ("user", Some("admin")),
         "producer_byte_rate",

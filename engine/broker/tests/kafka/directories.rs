@@ -9,7 +9,7 @@ use millrace_kafka::MetadataResponsePartition;
 use millrace_testkit::poll::eventually;
 use millrace_testkit::ports::free_port;
 
-use crate::client::{batch, from, only, produce_request, records};
+use crate::client::{batch, from, produce_request, records, single_result};
 use crate::listeners::cluster::start_three;
 use crate::logins::connect;
 use crate::rig::Rig;
@@ -63,7 +63,7 @@ fn wait_offline(rig: &Rig, expected: &[i32]) {
 
 fn try_produce(rig: &Rig, topic: &str, partition: i32, value: &str) -> bool {
     let request = produce_request(-1, topic, [(partition, Some(batch(&[value])))]);
-    only(connect(rig).call(9, request)).error_code == 0
+    single_result(connect(rig).call(9, request)).error_code == 0
 }
 
 /// Writes a value to each partition, on whichever broker leads it.
@@ -187,10 +187,10 @@ fn the_replicas_of_a_failed_directory_are_copied_again_after_its_removal() {
     eventually("the copies", || out_of_sync(&rigs[1]).is_empty());
     for partition in affected {
         eventually("the records", || {
-            let mut found = records(&connect(&rigs[0]).fetch("t", partition, 0));
+            let mut actual = records(&connect(&rigs[0]).fetch("t", partition, 0));
             // A retry may have stored a value twice.
-            found.dedup_by_key(|it| it.1.clone());
-            found.iter().map(|it| &it.1).eq(["first", "second"])
+            actual.dedup_by_key(|it| it.1.clone());
+            actual.iter().map(|it| &it.1).eq(["first", "second"])
         });
     }
 }

@@ -291,8 +291,8 @@ fn cordoned_directories_serve_their_replicas_and_get_no_new_ones() {
         assert_eq!(broker.create(topic, &[]), ErrorCode::None);
         assert_eq!(broker.copies(topic), [(2, false)]);
     }
-    for (all, topic) in [("*", "x"), (&format!("{a},{b},{c}"), "y")] {
-        assert_eq!(broker.set(CORDONS, Some(all)), ErrorCode::None);
+    for (all_directories, topic) in [("*", "x"), (&format!("{a},{b},{c}"), "y")] {
+        assert_eq!(broker.set(CORDONS, Some(all_directories)), ErrorCode::None);
         assert_eq!(
             broker.create(topic, &[]),
             ErrorCode::InvalidReplicaAssignment

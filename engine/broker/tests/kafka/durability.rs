@@ -31,9 +31,11 @@ fn old_batch() -> Bytes {
     };
     let mut builder = BatchBuilder::new();
     for at in 0..10 {
-        let none: [Header<'_>; 0] = [];
+        let no_headers: [Header<'_>; 0] = [];
         let timestamp = Timestamp(base_time() - 30 * DAY_MS + at);
-        builder.append(None, Some(b"old"), none, timestamp).unwrap();
+        builder
+            .append(None, Some(b"old"), no_headers, timestamp)
+            .unwrap();
     }
     let mut frame = BytesMut::new();
     let spec = BatchSpec::default();
@@ -55,8 +57,8 @@ fn expired_records_remain_until_the_retention_check() {
         kafka.produce("t", 0, old_batch());
         std::thread::sleep(Duration::from_millis(200));
     }
-    let found = kafka.fetch("t", 0, 0);
-    assert_eq!((found.error_code, records(&found).len()), (0, 30));
+    let fetched = kafka.fetch("t", 0, 0);
+    assert_eq!((fetched.error_code, records(&fetched).len()), (0, 30));
 }
 
 #[test]
@@ -70,8 +72,10 @@ fn retention_deletes_only_fully_expired_segments() {
     kafka.produce("t", 1, batch(&["young"]));
     kafka.produce("t", 1, old_batch());
     kafka.produce("t", 0, old_batch());
-    let gone = ErrorCode::OffsetOutOfRange as i16;
-    eventually("retention", || kafka.fetch("t", 0, 0).error_code == gone);
+    let out_of_range = ErrorCode::OffsetOutOfRange as i16;
+    eventually("retention", || {
+        kafka.fetch("t", 0, 0).error_code == out_of_range
+    });
     assert_eq!(records(&kafka.fetch("t", 1, 0)).len(), 11);
     assert_eq!(kafka.produce("t", 0, batch(&["next"])), 10);
 }
@@ -204,8 +208,8 @@ fn delete_records_is_rejected_for_compacted_topics() {
         let pair = keyed(&[(Some("k"), Some("v"))], &BatchSpec::default());
         kafka.produce(name, 0, pair);
         assert_eq!(delete(&mut kafka, name, -1), code, "{policy}");
-        let left = kafka.fetch(name, 0, 0).error_code == 0;
-        assert_eq!(left, code != ErrorCode::None, "{policy}");
+        let exists = kafka.fetch(name, 0, 0).error_code == 0;
+        assert_eq!(exists, code != ErrorCode::None, "{policy}");
     }
 }
 
@@ -217,7 +221,7 @@ fn segment(rig: &Rig) -> PathBuf {
 }
 
 #[test]
-fn a_damaged_batch_is_reported_once_and_then_skipped() {
+fn a_corrupt_batch_is_reported_once_and_then_skipped() {
     let mut rig = Rig::start_with(|config| config.num_partitions = 1.try_into().unwrap());
     let mut kafka = connect(&rig);
     kafka.topic("t");

@@ -21,11 +21,11 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 /// Kafka's codes for configuration sources.
-const OF_TOPIC: i8 = 1;
-const OF_BROKER: i8 = 2;
-const OF_ALL: i8 = 3;
-const BUILT_IN: i8 = 5;
-const OF_GROUP: i8 = 8;
+const TOPIC_SOURCE: i8 = 1;
+const BROKER_SOURCE: i8 = 2;
+const CLUSTER_SOURCE: i8 = 3;
+const DEFAULT_SOURCE: i8 = 5;
+const GROUP_SOURCE: i8 = 8;
 
 type Described = BTreeMap<String, DescribeConfigsResourceResult>;
 
@@ -62,10 +62,10 @@ pub(crate) fn alter(
         config_operation: if value.is_some() { SET } else { DELETE },
         value: value.map(str::to_owned),
     };
-    incrementally(kafka, (kind, resource), vec![config])
+    alter_incrementally(kafka, (kind, resource), vec![config])
 }
 
-fn incrementally(
+fn alter_incrementally(
     kafka: &mut Kafka,
     (kind, name): (i8, &str),
     configs: Vec<IncrementalAlterableConfig>,
@@ -88,7 +88,11 @@ fn incrementally(
 
 /// Returns the sources of a value, the effective one first.
 fn sources(setting: &DescribeConfigsResourceResult) -> Vec<i8> {
-    setting.synonyms.iter().map(|one| one.source).collect()
+    setting
+        .synonyms
+        .iter()
+        .map(|synonym| synonym.source)
+        .collect()
 }
 
 #[test]
@@ -96,9 +100,9 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
     let mut rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
-    let (all, own, name) = ((BROKER, ""), (BROKER, "0"), "log.retention.ms");
+    let (cluster, own, name) = ((BROKER, ""), (BROKER, "0"), "log.retention.ms");
     assert_eq!(
-        alter(&mut kafka, all, name, Some("2 days")),
+        alter(&mut kafka, cluster, name, Some("2 days")),
         ErrorCode::None
     );
     assert_eq!(
@@ -108,25 +112,31 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
     for round in 0..2 {
         let broker = &described(&mut kafka, own)[name];
         assert_eq!(broker.value.as_deref(), Some("123456789"), "life {round}");
-        assert_eq!(sources(broker), [OF_BROKER, OF_ALL, BUILT_IN]);
+        assert_eq!(
+            sources(broker),
+            [BROKER_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE]
+        );
         assert!(!broker.read_only && broker.documentation.is_some());
         let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
         assert_eq!(topic.value.as_deref(), Some("123456789"));
-        assert_eq!(topic.config_source, OF_BROKER);
+        assert_eq!(topic.config_source, BROKER_SOURCE);
         rig.shut_down();
         rig.restart();
         kafka = Kafka::connect(rig.broker().kafka().unwrap());
     }
     assert_eq!(alter(&mut kafka, own, name, None), ErrorCode::None);
-    let defaults = described(&mut kafka, all);
+    let defaults = described(&mut kafka, cluster);
     assert_eq!(defaults.keys().collect::<Vec<_>>(), [name]);
     let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
     assert_eq!(topic.value.as_deref(), Some("172800000"));
-    assert_eq!(topic.config_source, OF_ALL);
+    assert_eq!(topic.config_source, CLUSTER_SOURCE);
     let own_value = alter(&mut kafka, (TOPIC, "t"), "retention.ms", Some("5"));
     assert_eq!(own_value, ErrorCode::None);
     let topic = &described(&mut kafka, (TOPIC, "t"))["retention.ms"];
-    assert_eq!(sources(topic), [OF_TOPIC, OF_ALL, BUILT_IN]);
+    assert_eq!(
+        sources(topic),
+        [TOPIC_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE]
+    );
 }
 
 #[test]
@@ -134,13 +144,18 @@ fn invalid_settings_are_rejected_with_kafka_codes() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
-    let (topic, own, all, group) = ((TOPIC, "t"), (BROKER, "0"), (BROKER, ""), (GROUP, "g"));
+    let (topic, broker, cluster, group) = ((TOPIC, "t"), (BROKER, "0"), (BROKER, ""), (GROUP, "g"));
     for (resource, name, value, code) in [
-        (own, "node.id", "5", ErrorCode::InvalidRequest),
-        (own, "log.retention.ms", "long", ErrorCode::InvalidRequest),
-        (own, "colour", "blue", ErrorCode::InvalidRequest),
+        (broker, "node.id", "5", ErrorCode::InvalidRequest),
         (
-            all,
+            broker,
+            "log.retention.ms",
+            "long",
+            ErrorCode::InvalidRequest,
+        ),
+        (broker, "colour", "blue", ErrorCode::InvalidRequest),
+        (
+            cluster,
             "ssl.keystore.location",
             "/k",
             ErrorCode::InvalidRequest,
@@ -209,7 +224,7 @@ fn invalid_settings_are_rejected_with_kafka_codes() {
         value: value.map(str::to_owned),
     };
     for configs in [vec![set(None)], vec![set(Some("1")), set(Some("2"))]] {
-        let code = incrementally(&mut kafka, topic, configs);
+        let code = alter_incrementally(&mut kafka, topic, configs);
         assert_eq!(code, ErrorCode::InvalidRequest);
     }
     let replaced = AlterConfigsRequest {
@@ -235,14 +250,17 @@ fn groups_have_settings_before_they_have_members() {
     let rig = Rig::start();
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     let (group, name) = ((GROUP, "readers"), "consumer.session.timeout.ms");
-    assert_eq!(described(&mut kafka, group)[name].config_source, BUILT_IN);
+    assert_eq!(
+        described(&mut kafka, group)[name].config_source,
+        DEFAULT_SOURCE
+    );
     assert_eq!(
         alter(&mut kafka, group, name, Some("50000")),
         ErrorCode::None
     );
     let setting = &described(&mut kafka, group)[name];
     assert_eq!(setting.value.as_deref(), Some("50000"));
-    assert_eq!(sources(setting), [OF_GROUP, BUILT_IN]);
+    assert_eq!(sources(setting), [GROUP_SOURCE, DEFAULT_SOURCE]);
     let request = ListConfigResourcesRequest {
         resource_types: vec![BROKER, GROUP],
     };
@@ -251,7 +269,7 @@ fn groups_have_settings_before_they_have_members() {
     };
     let listed = listed.config_resources.into_iter();
     let listed: Vec<_> = listed
-        .map(|one| (one.resource_type, one.resource_name))
+        .map(|resource| (resource.resource_type, resource.resource_name))
         .collect();
     assert_eq!(
         listed,

@@ -46,20 +46,20 @@ fn an_append_to_any_partition_on_any_shard_ends_a_wait() {
     let (rig, mut kafka) = start(4);
     let mut producer = connect(&rig);
     for partition in 0..4 {
-        let all = (0..4).map(|index| (index, 0));
-        let request = fetch_request("t", all.filter(|(index, _)| *index >= partition));
+        let positions = (0..4).map(|index| (index, 0));
+        let request = fetch_request("t", positions.filter(|(index, _)| *index >= partition));
         let id = kafka.send(FETCH, request);
         std::thread::sleep(Duration::from_millis(20));
         producer.produce("t", partition, batch(&["x"]));
         let (received, response) = kafka.receive(ApiKey::Fetch, FETCH);
         assert_eq!(id, received);
-        let found = fetched(response);
-        let partitions = &found.responses[0].partitions;
+        let fetch_response = fetched(response);
+        let partitions = &fetch_response.responses[0].partitions;
         assert_eq!(partitions.len(), 4 - partition as usize);
         for data in partitions {
-            let is_there = data.partition_index == partition;
-            assert_eq!(data.records.is_empty(), !is_there);
-            assert_eq!(data.high_watermark, i64::from(is_there));
+            let is_target = data.partition_index == partition;
+            assert_eq!(data.records.is_empty(), !is_target);
+            assert_eq!(data.high_watermark, i64::from(is_target));
         }
     }
 }
@@ -68,9 +68,9 @@ fn an_append_to_any_partition_on_any_shard_ends_a_wait() {
 fn a_fetch_waits_for_min_bytes() {
     let (rig, mut kafka) = start(2);
     let mut producer = connect(&rig);
-    let one = batch(&["x"]).len();
+    let batch_len = batch(&["x"]).len();
     let request = FetchRequest {
-        min_bytes: i32::try_from(3 * one).unwrap(),
+        min_bytes: i32::try_from(3 * batch_len).unwrap(),
         ..fetch_request("t", [(0, 0), (1, 0)])
     };
     kafka.send(FETCH, request);
@@ -140,9 +140,9 @@ fn only_the_first_batch_may_exceed_the_size_limits() {
 #[test]
 fn only_delivered_records_count_as_consumed() {
     let (rig, mut kafka) = start(4);
-    let (mut producer, one) = (connect(&rig), batch(&[&"x".repeat(1_000)]));
-    let len = i32::try_from(one.len()).unwrap();
-    let all = || fetch_request("t", (0..4).map(|partition| (partition, 0)));
+    let (mut producer, single_batch) = (connect(&rig), batch(&[&"x".repeat(1_000)]));
+    let len = i32::try_from(single_batch.len()).unwrap();
+    let fetch_all = || fetch_request("t", (0..4).map(|partition| (partition, 0)));
     let mut delivered = 0;
     let mut receive = |kafka: &mut Kafka| {
         let response = fetched(kafka.receive(ApiKey::Fetch, FETCH).1);
@@ -158,15 +158,21 @@ fn only_delivered_records_count_as_consumed() {
         FetchRequest {
             min_bytes,
             max_wait_ms,
-            ..all()
+            ..fetch_all()
         },
     );
     for number in 0..40 {
-        producer.produce("t", number % 4, one.clone());
+        producer.produce("t", number % 4, single_batch.clone());
     }
     assert_eq!(receive(&mut kafka), 40);
     for max_bytes in [1, 5 * len, 25 * len] {
-        kafka.send(FETCH, FetchRequest { max_bytes, ..all() });
+        kafka.send(
+            FETCH,
+            FetchRequest {
+                max_bytes,
+                ..fetch_all()
+            },
+        );
         assert!(receive(&mut kafka) > 0);
     }
 }
@@ -267,11 +273,11 @@ fn a_topic_that_is_deleted_ends_the_wait_of_its_consumers() {
 #[test]
 fn a_pipelined_request_completes_a_waiting_fetch_in_order() {
     let (_rig, mut kafka) = start(2);
-    let patient = FetchRequest {
+    let long_poll = FetchRequest {
         max_wait_ms: i32::MAX,
         ..fetch_request("t", [(0, 0)])
     };
-    let fetch = kafka.send(FETCH, patient);
+    let fetch = kafka.send(FETCH, long_poll);
     let produce = kafka.send(PRODUCE, produce_request(1, "t", [(1, Some(batch(&["y"])))]));
     assert_eq!(kafka.receive(ApiKey::Fetch, FETCH).0, fetch);
     assert_eq!(kafka.receive(ApiKey::Produce, PRODUCE).0, produce);

@@ -43,8 +43,14 @@ fn a_connection_moves_once_and_everything_stays_in_order() {
         for (offset, id) in (stored[index as usize].len() as i64..).zip(ids) {
             let (received, response) = kafka.receive(ApiKey::Produce, PRODUCE);
             assert_eq!(received, id);
-            let one = &produced(response).responses[0].partition_responses[0];
-            assert_eq!((one.error_code, one.base_offset), (0, offset));
+            let partition_response = &produced(response).responses[0].partition_responses[0];
+            assert_eq!(
+                (
+                    partition_response.error_code,
+                    partition_response.base_offset
+                ),
+                (0, offset)
+            );
         }
         stored[index as usize].extend(values);
     }

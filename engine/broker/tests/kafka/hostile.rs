@@ -75,11 +75,11 @@ fn an_invalid_frame_closes_only_its_connection() {
             [&(3_i32 << 20).to_be_bytes()[..], &[0, 11, 0, 9]].concat(),
         ),
     ];
-    for (what, bytes) in cases {
+    for (case, bytes) in cases {
         let mut kafka = connect(&rig);
         kafka.stream().write_all(&bytes).unwrap();
-        assert!(kafka.is_closed(), "{what}");
-        other.produce("t", 0, batch(&[what]));
+        assert!(kafka.is_closed(), "{case}");
+        other.produce("t", 0, batch(&[case]));
     }
 }
 
@@ -104,7 +104,9 @@ fn repeated_names_get_one_response() {
         .responses
         .iter()
         .flat_map(|topic| &topic.partitions);
-    let served = partitions.filter(|one| one.error_code == 0).count();
+    let served = partitions
+        .filter(|partition| partition.error_code == 0)
+        .count();
     assert_eq!(served, 1);
     kafka.produce("t", 0, batch(&["x"]));
 }
@@ -162,8 +164,8 @@ fn an_unknown_api_versions_version_gets_a_v0_response() {
     assert_eq!(id, 5);
     let code = ErrorCode::from_i16(response.error_code);
     assert_eq!(code, ErrorCode::UnsupportedVersion);
-    let own = response.api_keys.iter().find(|one| one.api_key == 18);
-    assert!(own.is_some_and(|own| own.max_version >= 3));
+    let api_versions = response.api_keys.iter().find(|api| api.api_key == 18);
+    assert!(api_versions.is_some_and(|api_versions| api_versions.max_version >= 3));
 }
 
 fn versions(kafka: &mut Kafka, version: i16, name: &str) -> ApiVersionsResponse {
@@ -184,9 +186,9 @@ fn api_versions_validates_the_client_software_name() {
     for version in 0..=4 {
         let response = versions(&mut kafka, version, "rig");
         assert_eq!(response.error_code, 0);
-        let produce = response.api_keys.iter().find(|one| one.api_key == 0);
+        let produce = response.api_keys.iter().find(|api| api.api_key == 0);
         // Old librdkafka compresses only where version 0 is offered.
-        assert_eq!(produce.map(|one| one.min_version), Some(0));
+        assert_eq!(produce.map(|api| api.min_version), Some(0));
     }
     let code = versions(&mut kafka, 3, "no spaces").error_code;
     assert_eq!(ErrorCode::from_i16(code), ErrorCode::InvalidRequest);
@@ -217,10 +219,10 @@ fn large_declared_frame_lengths_reserve_little_memory() {
     });
     let mut other = connect(&rig);
     other.topic("t");
-    let mut promising: Vec<Kafka> = (0..100).map(|_| connect(&rig)).collect();
-    for kafka in &mut promising {
-        let promise = (90_i32 << 20).to_be_bytes();
-        kafka.stream().write_all(&promise).unwrap();
+    let mut stalled: Vec<Kafka> = (0..100).map(|_| connect(&rig)).collect();
+    for kafka in &mut stalled {
+        let length_prefix = (90_i32 << 20).to_be_bytes();
+        kafka.stream().write_all(&length_prefix).unwrap();
         kafka.stream().write_all(&[0; 1000]).unwrap();
     }
     // 100 requests that announce 90 MiB each, against 32 MiB per shard.
@@ -245,7 +247,10 @@ fn a_frame_above_the_memory_budget_is_eventually_read() {
             std::thread::spawn(move || Kafka::connect(addr).produce("t", 0, batch))
         })
         .collect();
-    let mut offsets: Vec<i64> = others.into_iter().map(|one| one.join().unwrap()).collect();
+    let mut offsets: Vec<i64> = others
+        .into_iter()
+        .map(|thread| thread.join().unwrap())
+        .collect();
     offsets.sort_unstable();
     assert_eq!(offsets, [0, 1, 2]);
 }

@@ -99,13 +99,13 @@ fn an_ipv4_and_an_ipv6_listener_share_a_port() {
         return;
     }
     let port = free_port();
-    let on = |name, address: SocketAddr| KafkaListener {
+    let listener_on = |name, address: SocketAddr| KafkaListener {
         bind: vec![address],
         ..advertised(name, name, 1)
     };
     let _rig = start(vec![
-        on("V4", (Ipv4Addr::UNSPECIFIED, port).into()),
-        on("V6", (Ipv6Addr::UNSPECIFIED, port).into()),
+        listener_on("V4", (Ipv4Addr::UNSPECIFIED, port).into()),
+        listener_on("V6", (Ipv6Addr::UNSPECIFIED, port).into()),
     ]);
     let host = |address: SocketAddr| brokers(&mut Kafka::connect(address)).remove(0).0;
     assert_eq!(host((Ipv4Addr::LOCALHOST, port).into()), "V4");
@@ -114,12 +114,12 @@ fn an_ipv4_and_an_ipv6_listener_share_a_port() {
 
 #[test]
 fn a_port_in_use_is_reported_with_its_listener() {
-    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let occupied = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let mut rig = Rig::start();
     rig.shut_down();
     let mut config = rig.config().clone();
     config.named_listeners = vec![advertised("A", "a", 1), advertised("B", "b", 1)];
-    config.named_listeners[1].bind = vec![taken.local_addr().unwrap()];
+    config.named_listeners[1].bind = vec![occupied.local_addr().unwrap()];
     let error = Broker::start(config).unwrap_err();
     assert!(
         matches!(&error, StartError::Listener { name, .. } if name == "B"),

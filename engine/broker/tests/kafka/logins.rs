@@ -13,7 +13,7 @@ use millrace_model::ErrorCode;
 use millrace_replication::cluster::{Operation, ResourceType};
 use ring::pbkdf2;
 
-use crate::client::{Kafka, batch, from, metadata, only, produce_request, records};
+use crate::client::{Kafka, batch, from, metadata, produce_request, records, single_result};
 use crate::metrics::metric;
 use crate::rig::Rig;
 
@@ -108,8 +108,11 @@ fn the_first_user_enables_authentication_and_can_log_in() {
         panic!("another answer");
     };
     let response = &response.results[0];
-    let ways = &response.credential_infos[0];
-    assert_eq!((response.user.as_str(), ways.iterations), ("admin", 4_096));
+    let credential = &response.credential_infos[0];
+    assert_eq!(
+        (response.user.as_str(), credential.iterations),
+        ("admin", 4_096)
+    );
     // Deleting this user would give all clients full access again.
     assert_eq!(
         take_password(&mut admin, "admin"),
@@ -127,9 +130,9 @@ fn all_failed_logins_get_the_same_response() {
         assert!(kafka.is_closed());
         response
     };
-    let wrong = rejected("admin", "guessed");
-    assert_eq!(wrong.0, ErrorCode::SaslAuthenticationFailed as i16);
-    assert_eq!(rejected("nobody", "guessed"), wrong);
+    let wrong_password = rejected("admin", "guessed");
+    assert_eq!(wrong_password.0, ErrorCode::SaslAuthenticationFailed as i16);
+    assert_eq!(rejected("nobody", "guessed"), wrong_password);
     let mut kafka = connect(&rig);
     let request = SaslHandshakeRequest {
         mechanism: "GSSAPI".to_owned(),
@@ -156,11 +159,11 @@ fn denied_topics_are_counted_only_when_requested_by_name() {
     assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     let mut alice = connect_as(&rig, "alice");
     let rejected = || metric(&rig, "millrace_refused_operations_total");
-    let all = MetadataRequest {
+    let all_topics = MetadataRequest {
         topics: None,
         ..Default::default()
     };
-    assert_eq!(metadata(alice.call(12, all)).topics, []);
+    assert_eq!(metadata(alice.call(12, all_topics)).topics, []);
     assert_eq!(rejected(), 0);
     let code = alice.topic("t").error_code;
     assert_eq!(code, ErrorCode::TopicAuthorizationFailed as i16);
@@ -253,7 +256,7 @@ fn rules_apply_to_anonymous_clients_when_logins_are_optional() {
     allow("User:alice");
     let written = |kafka: &mut Kafka| {
         let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
-        ErrorCode::from_i16(only(kafka.call(9, request)).error_code)
+        ErrorCode::from_i16(single_result(kafka.call(9, request)).error_code)
     };
     let rejected = ErrorCode::TopicAuthorizationFailed;
     assert_eq!(written(&mut connect(&rig)), rejected);

@@ -12,7 +12,7 @@ const CONNECTIONS: usize = 6;
 
 /// Each connection writes to all partitions in one request and reads them, before and after a
 /// restart.
-fn all_serve(shards: u8) {
+fn assert_all_shards_serve(shards: u8) {
     let partitions = 2 * i32::from(shards);
     let mut rig = Rig::start_with(|config| {
         config.cores = Cores::Count(shards.try_into().unwrap());
@@ -29,12 +29,12 @@ fn all_serve(shards: u8) {
         let batches = (0..partitions).map(|partition| (partition, Some(batch(&[value]))));
         kafka.send(PRODUCE, produce_request(-1, "t", batches));
         let response = produced(kafka.receive(ApiKey::Produce, PRODUCE).1);
-        let each = response.responses[0].partition_responses.iter();
-        let each: Vec<_> = each
-            .map(|one| (one.index, one.error_code, one.base_offset))
+        let results = response.responses[0].partition_responses.iter();
+        let results: Vec<_> = results
+            .map(|result| (result.index, result.error_code, result.base_offset))
             .collect();
         let expected: Vec<_> = (0..partitions).map(|index| (index, 0, offset)).collect();
-        assert_eq!(each, expected);
+        assert_eq!(results, expected);
     }
     let text = metrics(&rig);
     for shard in 0..shards {
@@ -54,10 +54,10 @@ fn all_serve(shards: u8) {
 
 #[test]
 fn sixteen_shards_serve() {
-    all_serve(16);
+    assert_all_shards_serve(16);
 }
 
 #[test]
 fn sixty_four_shards_serve() {
-    all_serve(64);
+    assert_all_shards_serve(64);
 }

@@ -52,7 +52,7 @@ fn list_offsets_works_in_every_version_on_every_shard() {
         kafka.produce("t", partition, batch(&["a", "b", "c"]));
         kafka.produce("t", partition, batch(&["d", "e"]));
     }
-    for (first_version, timestamp, found) in [
+    for (first_version, timestamp, expected) in [
         (1, -1, (5, -1)),
         (1, -2, (0, -1)),
         (1, base_time() + 1, (1, base_time() + 1)),
@@ -72,7 +72,7 @@ fn list_offsets_works_in_every_version_on_every_shard() {
                     assert_eq!(response.error_code, code);
                 } else {
                     assert_eq!(response.error_code, 0);
-                    assert_eq!((response.offset, response.timestamp), found);
+                    assert_eq!((response.offset, response.timestamp), expected);
                 }
             }
         }
@@ -100,8 +100,11 @@ fn a_partition_requested_twice_is_rejected() {
     };
     let partitions = response.topics[0].partitions.iter();
     let codes = partitions.map(|it| ErrorCode::from_i16(it.error_code));
-    let twice = ErrorCode::InvalidRequest;
-    assert_eq!(codes.collect::<Vec<_>>(), [twice, ErrorCode::None, twice]);
+    let duplicate_error = ErrorCode::InvalidRequest;
+    assert_eq!(
+        codes.collect::<Vec<_>>(),
+        [duplicate_error, ErrorCode::None, duplicate_error]
+    );
 }
 
 #[test]
@@ -156,9 +159,9 @@ fn end_of_epoch(kafka: &mut Kafka, leader_epoch: i32) -> (i32, i64) {
     };
     match kafka.call(3, request) {
         Response::OffsetForLeaderEpoch(response) => {
-            let found = &response.topics[0].partitions[0];
-            assert_eq!(found.error_code, 0);
-            (found.leader_epoch, found.end_offset)
+            let result = &response.topics[0].partitions[0];
+            assert_eq!(result.error_code, 0);
+            (result.leader_epoch, result.end_offset)
         }
         other => panic!("{other:?}"),
     }
@@ -207,12 +210,12 @@ fn records_are_deleted_up_to_an_offset_or_the_end() {
     for partition in 0..2 {
         kafka.produce("t", partition, batch(&["a", "b", "c", "d"]));
         assert_eq!(delete(&mut kafka, partition, 2), (ErrorCode::None, 2));
-        let above = delete(&mut kafka, partition, 5);
-        assert_eq!(above, (ErrorCode::OffsetOutOfRange, -1));
+        let beyond_end = delete(&mut kafka, partition, 5);
+        assert_eq!(beyond_end, (ErrorCode::OffsetOutOfRange, -1));
         assert_eq!(delete(&mut kafka, partition, -1), (ErrorCode::None, 4));
-        let gone = kafka.fetch("t", partition, 1);
+        let below_start = kafka.fetch("t", partition, 1);
         let code = ErrorCode::OffsetOutOfRange as i16;
-        assert_eq!(gone.error_code, code);
+        assert_eq!(below_start.error_code, code);
     }
     let unknown = delete(&mut kafka, 2, 0);
     assert_eq!(unknown, (ErrorCode::UnknownTopicOrPartition, -1));
@@ -265,8 +268,8 @@ fn metadata_lists_creates_and_rejects_topics() {
         metadata(kafka.call(version, request))
     };
     for version in 0..=13 {
-        let all = if version == 0 { topics(&[]) } else { None };
-        let response = send(&mut kafka, version, all, true);
+        let all_topics = if version == 0 { topics(&[]) } else { None };
+        let response = send(&mut kafka, version, all_topics, true);
         let names = response.topics.iter().map(|topic| topic.name.as_deref());
         assert_eq!(names.collect::<Vec<_>>(), [Some("t")], "version {version}");
         assert_eq!(response.topics[0].partitions.len(), 2);
@@ -275,8 +278,8 @@ fn metadata_lists_creates_and_rejects_topics() {
         assert_eq!(reported, ("127.0.0.1", i32::from(local.port())));
         assert_eq!(version >= 2, response.cluster_id.is_some());
     }
-    let none = send(&mut kafka, 12, topics(&[]), true);
-    assert!(none.topics.is_empty());
+    let no_topics = send(&mut kafka, 12, topics(&[]), true);
+    assert!(no_topics.topics.is_empty());
     let mixed = send(&mut kafka, 12, topics(&["no", "not/legal"]), false);
     let codes = mixed.topics.iter().map(|topic| topic.error_code);
     let expected = [
@@ -347,7 +350,7 @@ fn groups_and_transactions_have_coordinators() {
                 panic!("an answer to the request");
             };
             let code = match response.coordinators.first() {
-                Some(one) => one.error_code,
+                Some(entry) => entry.error_code,
                 None => response.error_code,
             };
             assert_eq!(ErrorCode::from_i16(code), expected);

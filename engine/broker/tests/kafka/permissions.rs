@@ -5,7 +5,8 @@ use millrace_kafka::*;
 use millrace_model::{ErrorCode, TopicId};
 use millrace_replication::cluster::{Acl, ResourceType};
 use millrace_security::requirements::{
-    Need, On, RejectedBy, RequiredPermission, Requirement, When, required_permissions,
+    Condition, DenialMode, Need, RequiredPermission, Requirement, ResourceScope,
+    required_permissions,
 };
 use millrace_testkit::share_group;
 
@@ -28,7 +29,7 @@ const REJECTIONS: [ErrorCode; 5] = [
 struct Sample {
     version: i16,
     request: Request,
-    when: &'static [When],
+    when: &'static [Condition],
     /// Text that may appear in the response only if the client is authorized.
     shown: &'static str,
     topic: &'static str,
@@ -46,7 +47,7 @@ fn sample(version: i16, request: impl Into<Request>) -> Sample {
     }
 }
 
-fn of_queue(version: i16, request: impl Into<Request>) -> Sample {
+fn queue_sample(version: i16, request: impl Into<Request>) -> Sample {
     Sample {
         group: "queue",
         ..sample(version, request)
@@ -54,24 +55,31 @@ fn of_queue(version: i16, request: impl Into<Request>) -> Sample {
 }
 
 impl Sample {
-    fn when(self, when: &'static [When]) -> Self {
-        Self { when, ..self }
+    fn with_conditions(self, conditions: &'static [Condition]) -> Self {
+        Self {
+            when: conditions,
+            ..self
+        }
     }
 
-    fn shows(self, shown: &'static str) -> Self {
-        Self { shown, ..self }
+    fn with_protected_text(self, protected_text: &'static str) -> Self {
+        Self {
+            shown: protected_text,
+            ..self
+        }
     }
 
     fn needs(&self) -> Vec<Need> {
         let Requirement::Needs(needs) = required_permissions(self.request.api()) else {
             return Vec::new();
         };
-        let applies = |need: &&Need| need.when == When::Always || self.when.contains(&need.when);
+        let applies =
+            |need: &&Need| need.when == Condition::Always || self.when.contains(&need.when);
         needs.iter().filter(applies).copied().collect()
     }
 
     fn rule(&self, right: RequiredPermission) -> AclCreation {
-        let (On::Named(kind) | On::Any(kind)) = right.on;
+        let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = right.on;
         let name = match kind {
             ResourceType::Topic => self.topic,
             ResourceType::Cluster => Acl::CLUSTER,
@@ -102,9 +110,14 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
         ..Default::default()
     };
     let resources = [
-        (2, "t", "max.message.bytes", &[When::OfTopics][..]),
-        (32, "g", "consumer.session.timeout.ms", &[When::OfGroups]),
-        (4, "0", "num.io.threads", &[When::OfBrokers]),
+        (2, "t", "max.message.bytes", &[Condition::OfTopics][..]),
+        (
+            32,
+            "g",
+            "consumer.session.timeout.ms",
+            &[Condition::OfGroups],
+        ),
+        (4, "0", "num.io.threads", &[Condition::OfBrokers]),
     ];
     match api {
         ApiKey::ApiVersions
@@ -122,7 +135,7 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             };
             vec![
                 sample(9, request()),
-                sample(9, transactional).when(&[When::Transactional]),
+                sample(9, transactional).with_conditions(&[Condition::Transactional]),
             ]
         }
         ApiKey::Fetch => vec![sample(
@@ -159,11 +172,11 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..Default::default()
             };
             vec![
-                sample(12, named("t")).when(&[When::NamesTopics]),
-                missing.when(&[When::NamesTopics, When::CreatesTopics]),
+                sample(12, named("t")).with_conditions(&[Condition::NamesTopics]),
+                missing.with_conditions(&[Condition::NamesTopics, Condition::CreatesTopics]),
                 sample(12, all)
-                    .when(&[When::FindsTopics])
-                    .shows("Some(\"t\")"),
+                    .with_conditions(&[Condition::FindsTopics])
+                    .with_protected_text("Some(\"t\")"),
             ]
         }
         ApiKey::OffsetCommit => vec![sample(
@@ -193,10 +206,10 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..Default::default()
             };
             vec![
-                sample(8, request(Some(vec![named]))).when(&[When::NamesTopics]),
+                sample(8, request(Some(vec![named]))).with_conditions(&[Condition::NamesTopics]),
                 sample(8, request(None))
-                    .when(&[When::FindsTopics])
-                    .shows("name: \"t\""),
+                    .with_conditions(&[Condition::FindsTopics])
+                    .with_protected_text("name: \"t\""),
             ]
         }
         ApiKey::FindCoordinator => {
@@ -210,9 +223,9 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..Default::default()
             };
             vec![
-                sample(4, request(0)).when(&[When::OfGroups]),
-                sample(3, single).when(&[When::OfGroups]),
-                sample(4, request(1)).when(&[When::Transactional]),
+                sample(4, request(0)).with_conditions(&[Condition::OfGroups]),
+                sample(3, single).with_conditions(&[Condition::OfGroups]),
+                sample(4, request(1)).with_conditions(&[Condition::Transactional]),
             ]
         }
         ApiKey::JoinGroup => vec![sample(
@@ -254,7 +267,9 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..Default::default()
             },
         )],
-        ApiKey::ListGroups => vec![sample(4, ListGroupsRequest::default()).shows("\"g\"")],
+        ApiKey::ListGroups => {
+            vec![sample(4, ListGroupsRequest::default()).with_protected_text("\"g\"")]
+        }
         ApiKey::CreateTopics => vec![
             sample(
                 7,
@@ -269,8 +284,8 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                     ..Default::default()
                 },
             )
-            .when(&[When::ReturnsSettings])
-            .about("new"),
+            .with_conditions(&[Condition::ReturnsSettings])
+            .with_topic("new"),
         ],
         ApiKey::DeleteTopics => vec![sample(
             5,
@@ -306,8 +321,8 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..request
             };
             vec![
-                sample(4, fresh(idempotent)).when(&[When::NotTransactional]),
-                sample(4, fresh(transactional)).when(&[When::Transactional]),
+                sample(4, fresh(idempotent)).with_conditions(&[Condition::NotTransactional]),
+                sample(4, fresh(transactional)).with_conditions(&[Condition::Transactional]),
             ]
         }
         ApiKey::OffsetForLeaderEpoch => vec![sample(
@@ -402,42 +417,46 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
         )],
         ApiKey::DescribeConfigs => {
             let all = resources.iter();
-            all.map(|(kind, name, _, when)| sample(4, configs(*kind, name)).when(when))
-                .collect()
+            all.map(|(kind, name, _, conditions)| {
+                sample(4, configs(*kind, name)).with_conditions(conditions)
+            })
+            .collect()
         }
         ApiKey::AlterConfigs => {
-            let request = |(kind, name, key, when): &(i8, &str, &str, &'static [When])| {
-                let request = AlterConfigsRequest {
-                    resources: vec![AlterConfigsResource {
-                        resource_type: *kind,
-                        resource_name: (*name).to_owned(),
-                        configs: vec![AlterableConfig {
-                            name: (*key).to_owned(),
-                            value: Some("50000".to_owned()),
+            let request =
+                |(kind, name, key, conditions): &(i8, &str, &str, &'static [Condition])| {
+                    let request = AlterConfigsRequest {
+                        resources: vec![AlterConfigsResource {
+                            resource_type: *kind,
+                            resource_name: (*name).to_owned(),
+                            configs: vec![AlterableConfig {
+                                name: (*key).to_owned(),
+                                value: Some("50000".to_owned()),
+                            }],
                         }],
-                    }],
-                    validate_only: true,
+                        validate_only: true,
+                    };
+                    sample(2, request).with_conditions(conditions)
                 };
-                sample(2, request).when(when)
-            };
             resources.iter().map(request).collect()
         }
         ApiKey::IncrementalAlterConfigs => {
-            let request = |(kind, name, key, when): &(i8, &str, &str, &'static [When])| {
-                let request = IncrementalAlterConfigsRequest {
-                    resources: vec![IncrementalAlterConfigsResource {
-                        resource_type: *kind,
-                        resource_name: (*name).to_owned(),
-                        configs: vec![IncrementalAlterableConfig {
-                            name: (*key).to_owned(),
-                            value: Some("50000".to_owned()),
-                            ..Default::default()
+            let request =
+                |(kind, name, key, conditions): &(i8, &str, &str, &'static [Condition])| {
+                    let request = IncrementalAlterConfigsRequest {
+                        resources: vec![IncrementalAlterConfigsResource {
+                            resource_type: *kind,
+                            resource_name: (*name).to_owned(),
+                            configs: vec![IncrementalAlterableConfig {
+                                name: (*key).to_owned(),
+                                value: Some("50000".to_owned()),
+                                ..Default::default()
+                            }],
                         }],
-                    }],
-                    validate_only: true,
+                        validate_only: true,
+                    };
+                    sample(1, request).with_conditions(conditions)
                 };
-                sample(1, request).when(when)
-            };
             resources.iter().map(request).collect()
         }
         ApiKey::AlterReplicaLogDirs => {
@@ -464,12 +483,14 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             },
         )],
         ApiKey::CreateDelegationToken => {
-            vec![sample(3, creation(Some("admin"), &[])).when(&[When::OfOtherUsers])]
+            vec![
+                sample(3, creation(Some("admin"), &[])).with_conditions(&[Condition::OfOtherUsers]),
+            ]
         }
         ApiKey::DescribeDelegationToken => vec![
             sample(3, DescribeDelegationTokenRequest::default())
-                .when(&[When::OfOtherUsers])
-                .shows("requester_principal_name: \"admin\""),
+                .with_conditions(&[Condition::OfOtherUsers])
+                .with_protected_text("requester_principal_name: \"admin\""),
         ],
         ApiKey::DeleteGroups => vec![sample(
             2,
@@ -539,8 +560,8 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             };
             vec![
                 sample(1, request)
-                    .when(&[When::ReturnsOperations])
-                    .shows("cluster_authorized_operations: 256"),
+                    .with_conditions(&[Condition::ReturnsOperations])
+                    .with_protected_text("cluster_authorized_operations: 256"),
             ]
         }
         ApiKey::DescribeProducers => vec![sample(
@@ -564,7 +585,10 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             },
         )],
         ApiKey::ListTransactions => {
-            vec![sample(0, ListTransactionsRequest::default()).shows("transactional_id: \"g\"")]
+            vec![
+                sample(0, ListTransactionsRequest::default())
+                    .with_protected_text("transactional_id: \"g\""),
+            ]
         }
         ApiKey::ConsumerGroupHeartbeat => {
             let request = ConsumerGroupHeartbeatRequest {
@@ -583,9 +607,9 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             };
             vec![
                 sample(1, by_pattern)
-                    .when(&[When::FindsTopics])
-                    .shows("partitions: [0]"),
-                sample(0, request).when(&[When::NamesTopics]),
+                    .with_conditions(&[Condition::FindsTopics])
+                    .with_protected_text("partitions: [0]"),
+                sample(0, request).with_conditions(&[Condition::NamesTopics]),
             ]
         }
         // The earlier heartbeat made alice a member that reads the topic.
@@ -597,20 +621,26 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             },
         )],
         ApiKey::ShareGroupHeartbeat => {
-            vec![of_queue(1, share_group::join("queue", "t")).when(&[When::NamesTopics])]
+            vec![
+                queue_sample(1, share_group::join("queue", "t"))
+                    .with_conditions(&[Condition::NamesTopics]),
+            ]
         }
         ApiKey::ShareGroupDescribe => {
-            vec![of_queue(1, share_group::describe("queue")).shows("Stable")]
+            vec![queue_sample(1, share_group::describe("queue")).with_protected_text("Stable")]
         }
         ApiKey::DescribeShareGroupOffsets => vec![
-            of_queue(1, share_group::offsets("queue", Some("t"))).when(&[When::NamesTopics]),
-            of_queue(1, share_group::offsets("queue", None))
-                .when(&[When::FindsTopics])
-                .shows("\"t\""),
+            queue_sample(1, share_group::offsets("queue", Some("t")))
+                .with_conditions(&[Condition::NamesTopics]),
+            queue_sample(1, share_group::offsets("queue", None))
+                .with_conditions(&[Condition::FindsTopics])
+                .with_protected_text("\"t\""),
         ],
-        ApiKey::AlterShareGroupOffsets => vec![of_queue(0, share_group::reset("queue", "t", 0))],
+        ApiKey::AlterShareGroupOffsets => {
+            vec![queue_sample(0, share_group::reset("queue", "t", 0))]
+        }
         ApiKey::DeleteShareGroupOffsets => {
-            vec![of_queue(0, share_group::delete_offsets("queue", "t"))]
+            vec![queue_sample(0, share_group::delete_offsets("queue", "t"))]
         }
         ApiKey::StreamsGroupHeartbeat => {
             let join = millrace_testkit::group_client::streams_join("app", "t");
@@ -618,8 +648,8 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 group: "app",
                 topic: "*",
                 ..sample(0, join)
-                    .when(&[When::NamesTopics])
-                    .shows("cannot create app-changelog")
+                    .with_conditions(&[Condition::NamesTopics])
+                    .with_protected_text("cannot create app-changelog")
             }]
         }
         ApiKey::StreamsGroupDescribe => {
@@ -630,7 +660,7 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
             vec![Sample {
                 group: "app",
                 topic: "*",
-                ..sample(0, request).shows("NotReady")
+                ..sample(0, request).with_protected_text("NotReady")
             }]
         }
         ApiKey::ListConfigResources => vec![sample(1, ListConfigResourcesRequest::default())],
@@ -645,32 +675,32 @@ fn samples(api: ApiKey, topic_id: TopicId) -> Vec<Sample> {
                 ..named.clone()
             };
             vec![
-                sample(0, named).when(&[When::NamesTopics]),
+                sample(0, named).with_conditions(&[Condition::NamesTopics]),
                 sample(0, all)
-                    .when(&[When::FindsTopics])
-                    .shows("Some(\"t\")"),
+                    .with_conditions(&[Condition::FindsTopics])
+                    .with_protected_text("Some(\"t\")"),
             ]
         }
     }
 }
 
 impl Sample {
-    fn about(self, topic: &'static str) -> Self {
+    fn with_topic(self, topic: &'static str) -> Self {
         Self { topic, ..self }
     }
 }
 
-struct Cast {
+struct Fixture {
     admin: Kafka,
     alice: Kafka,
     /// Deviations from the permission table.
-    faults: Vec<String>,
+    violations: Vec<String>,
 }
 
-impl Cast {
+impl Fixture {
     /// Replaces alice's ACLs with these.
     fn allow(&mut self, rules: Vec<AclCreation>) {
-        let all = DeleteAclsFilter {
+        let filter = DeleteAclsFilter {
             resource_type_filter: 1,
             resource_name_filter: None,
             pattern_type_filter: 1,
@@ -679,7 +709,12 @@ impl Cast {
             operation: 1,
             permission_type: 1,
         };
-        self.admin.call(2, DeleteAclsRequest { filters: vec![all] });
+        self.admin.call(
+            2,
+            DeleteAclsRequest {
+                filters: vec![filter],
+            },
+        );
         let request = CreateAclsRequest { creations: rules };
         let Response::CreateAcls(created) = self.admin.call(2, request) else {
             panic!("another answer");
@@ -701,14 +736,14 @@ impl Cast {
         }
         let response = self.alice.call(sample.version, sample.request.clone());
         let text = format!("{response:?}");
-        let has = |code: &ErrorCode| {
+        let has_code = |code: &ErrorCode| {
             let expected = format!("error_code: {}", *code as i16);
-            let mut rest = text.match_indices(&expected);
-            rest.any(|(at, _)| {
+            let mut matches = text.match_indices(&expected);
+            matches.any(|(at, _)| {
                 !text[at + expected.len()..].starts_with(|c: char| c.is_ascii_digit())
             })
         };
-        let codes = REJECTIONS.iter().filter(|code| has(code)).copied();
+        let codes = REJECTIONS.iter().filter(|code| has_code(code)).copied();
         (codes.collect(), text.contains(sample.shown), text)
     }
 
@@ -739,16 +774,16 @@ impl Cast {
         let api = sample.request.api();
         assert!(!needs.is_empty(), "{api:?} needs something");
         self.allow(Vec::new());
-        let (codes, is_shown, text) = self.call(sample);
+        let (codes, is_revealed, text) = self.call(sample);
         let is_rejected = match needs
             .iter()
-            .all(|need| need.rejection == RejectedBy::LeftOut)
+            .all(|need| need.rejection == DenialMode::LeftOut)
         {
-            true => codes.is_empty() && !is_shown,
+            true => codes.is_empty() && !is_revealed,
             false => !codes.is_empty(),
         };
         if !is_rejected {
-            self.faults
+            self.violations
                 .push(format!("{api:?} without any right: {text}"));
         }
         let first = |need: &Need| sample.rule(need.any_of[0]);
@@ -760,17 +795,17 @@ impl Cast {
                 continue;
             }
             self.allow(rules);
-            let (codes, is_shown, text) = self.call(sample);
+            let (codes, is_revealed, text) = self.call(sample);
             match missing.rejection {
-                RejectedBy::Each(code) | RejectedBy::Whole(code) | RejectedBy::Part(code) => {
+                DenialMode::Each(code) | DenialMode::Whole(code) | DenialMode::Part(code) => {
                     if !codes.contains(&code) {
                         let fault = format!("{api:?} without {missing:?}: {text}");
-                        self.faults.push(fault);
+                        self.violations.push(fault);
                     }
                 }
-                RejectedBy::LeftOut => {
-                    if !codes.is_empty() || is_shown {
-                        self.faults
+                DenialMode::LeftOut => {
+                    if !codes.is_empty() || is_revealed {
+                        self.violations
                             .push(format!("{api:?} without {missing:?}: {text}"));
                     }
                 }
@@ -781,9 +816,9 @@ impl Cast {
             self.prepare();
             let right = |need: &Need| need.any_of[alternative.min(need.any_of.len() - 1)];
             self.allow(needs.iter().map(|need| sample.rule(right(need))).collect());
-            let (codes, is_shown, text) = self.call(sample);
-            if !codes.is_empty() || !is_shown {
-                self.faults
+            let (codes, is_revealed, text) = self.call(sample);
+            if !codes.is_empty() || !is_revealed {
+                self.violations
                     .push(format!("{api:?} with {alternative}: {text}"));
             }
         }
@@ -791,16 +826,16 @@ impl Cast {
 }
 
 /// Returns the required permissions of an API that no sample covers.
-fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<When> {
+fn without_sample(api: ApiKey, samples: &[Sample]) -> Vec<Condition> {
     let Requirement::Needs(needs) = required_permissions(api) else {
         return Vec::new();
     };
-    let has_sample = |when: &When| match when {
-        When::Always => !samples.is_empty(),
-        when => samples.iter().any(|sample| sample.when.contains(when)),
+    let has_sample = |condition: &Condition| match condition {
+        Condition::Always => !samples.is_empty(),
+        condition => samples.iter().any(|sample| sample.when.contains(condition)),
     };
     let kinds = needs.iter().map(|need| need.when);
-    kinds.filter(|when| !has_sample(when)).collect()
+    kinds.filter(|condition| !has_sample(condition)).collect()
 }
 
 #[test]
@@ -811,10 +846,10 @@ fn each_api_requires_exactly_the_permissions_in_the_table() {
     assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     admin.call(3, creation(None, &[]));
     let alice = connect_as(&rig, "alice");
-    let mut cast = Cast {
+    let mut cast = Fixture {
         admin,
         alice,
-        faults: Vec::new(),
+        violations: Vec::new(),
     };
     let hello = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
@@ -835,7 +870,7 @@ fn each_api_requires_exactly_the_permissions_in_the_table() {
             cast.check(&sample);
         }
     }
-    assert!(cast.faults.is_empty(), "{}", cast.faults.join("\n"));
+    assert!(cast.violations.is_empty(), "{}", cast.violations.join("\n"));
 }
 
 #[test]
@@ -845,22 +880,22 @@ fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
     let mut admin = connect_as(&rig, "admin");
     assert_eq!(set_password(&mut admin, "alice"), ErrorCode::None);
     admin.topic("t");
-    let all = MetadataRequest {
+    let all_topics = MetadataRequest {
         topics: None,
         ..Default::default()
     };
-    let Response::Metadata(metadata) = admin.call(12, all) else {
+    let Response::Metadata(metadata) = admin.call(12, all_topics) else {
         panic!("another answer");
     };
     let topic_id = metadata.topics[0].topic_id;
-    let mut cast = Cast {
+    let mut cast = Fixture {
         admin,
         alice: connect_as(&rig, "alice"),
-        faults: Vec::new(),
+        violations: Vec::new(),
     };
     let mut commit = millrace_testkit::group_client::commit("g", "", &[(0, 1)], "");
     commit.topics[0].topic_id = topic_id;
-    cast.check(&sample(10, commit).shows("error_code: 0"));
+    cast.check(&sample(10, commit).with_protected_text("error_code: 0"));
     let topics = Some(vec![OffsetFetchRequestTopics {
         topic_id,
         partition_indexes: vec![0],
@@ -877,8 +912,8 @@ fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
     };
     cast.check(
         &sample(10, fetch)
-            .when(&[When::NamesTopics])
-            .shows("committed_offset: 0"),
+            .with_conditions(&[Condition::NamesTopics])
+            .with_protected_text("committed_offset: 0"),
     );
-    assert!(cast.faults.is_empty(), "{}", cast.faults.join("\n"));
+    assert!(cast.violations.is_empty(), "{}", cast.violations.join("\n"));
 }

@@ -13,8 +13,8 @@ use millrace_model::{
 };
 
 use crate::client::{
-    Kafka, PRODUCE, base_time, batch, compressed, from, keyed, only, produce_request, produced,
-    records, stamped,
+    Kafka, PRODUCE, base_time, batch, compressed, from, keyed, produce_request, produced, records,
+    single_result, stamped,
 };
 use crate::rig::Rig;
 
@@ -45,7 +45,7 @@ fn every_version_and_every_acks_stores_batches_that_are_fetched() {
                 request.topic_data[0].name = String::new();
                 request.topic_data[0].topic_id = id;
             }
-            let stored = only(kafka.call(version, request));
+            let stored = single_result(kafka.call(version, request));
             assert_eq!(
                 (
                     stored.error_code,
@@ -72,7 +72,7 @@ fn a_request_for_partitions_of_several_shards_is_split_and_gathered() {
         let response = produced(kafka.call(PRODUCE, produce_request(-1, "t", batches)));
         let outcomes = response.responses[0].partition_responses.iter();
         let outcomes: Vec<_> = outcomes
-            .map(|one| (one.index, one.error_code, one.base_offset))
+            .map(|result| (result.index, result.error_code, result.base_offset))
             .collect();
         let mut expected: Vec<_> = (0..5).map(|index| (index, 0, round)).collect();
         let unknown = ErrorCode::UnknownTopicOrPartition as i16;
@@ -101,8 +101,11 @@ fn pipelined_requests_are_stored_and_acknowledged_in_order() {
     for (expected, id) in ids.into_iter().enumerate() {
         let (correlation_id, response) = kafka.receive(ApiKey::Produce, PRODUCE);
         assert_eq!(correlation_id, id);
-        for one in &produced(response).responses[0].partition_responses {
-            assert_eq!((one.error_code, one.base_offset), (0, expected as i64));
+        for result in &produced(response).responses[0].partition_responses {
+            assert_eq!(
+                (result.error_code, result.base_offset),
+                (0, expected as i64)
+            );
         }
     }
 }
@@ -113,7 +116,8 @@ fn duplicates_return_their_offset_and_gaps_and_old_epochs_are_rejected() {
     kafka.topic("t");
     let mut send = |epoch, sequence| {
         let batch = stamped(&["x", "y"], stamp(epoch, sequence));
-        let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
+        let stored =
+            single_result(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
     assert_eq!(send(1, 0), (ErrorCode::None, 0));
@@ -129,7 +133,8 @@ fn batches_in_flight_do_not_overtake_a_rejected_batch() {
     let (_rig, mut kafka) = start();
     let send = |kafka: &mut Kafka, sequence| {
         let batch = stamped(&["x"], stamp(0, sequence));
-        let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
+        let stored =
+            single_result(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
     let rejected = (ErrorCode::UnknownTopicOrPartition, -1);
@@ -145,17 +150,17 @@ fn batches_in_flight_do_not_overtake_a_rejected_batch() {
 fn anything_but_one_valid_batch_is_rejected_with_kafka_codes() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
-    let good = batch(&["good"]);
+    let valid = batch(&["good"]);
     let changed = |at: usize, value: u8| {
-        let mut bytes = good.to_vec();
+        let mut bytes = valid.to_vec();
         bytes[at] = value;
         Some(Bytes::from(bytes))
     };
-    let two = [&good[..], &good[..]].concat();
+    let two = [&valid[..], &valid[..]].concat();
     let cases = [
         (None, ErrorCode::InvalidRecord),
         (Some(Bytes::new()), ErrorCode::InvalidRecord),
-        (changed(good.len() - 1, 1), ErrorCode::CorruptMessage),
+        (changed(valid.len() - 1, 1), ErrorCode::CorruptMessage),
         // Changing the record count invalidates the checksum.
         (changed(57, 0x80), ErrorCode::CorruptMessage),
         (changed(7, 5), ErrorCode::InvalidRecord),
@@ -163,21 +168,24 @@ fn anything_but_one_valid_batch_is_rejected_with_kafka_codes() {
         (changed(16, 1), ErrorCode::InvalidRecord),
         (changed(16, 3), ErrorCode::CorruptMessage),
         (
-            patched(&good, 22, &[7]),
+            patched(&valid, 22, &[7]),
             ErrorCode::UnsupportedCompressionType,
         ),
-        (Some(good.slice(..40)), ErrorCode::InvalidRecord),
-        (Some(good.slice(..good.len() - 1)), ErrorCode::InvalidRecord),
+        (Some(valid.slice(..40)), ErrorCode::InvalidRecord),
+        (
+            Some(valid.slice(..valid.len() - 1)),
+            ErrorCode::InvalidRecord,
+        ),
         (Some(two.into()), ErrorCode::InvalidRecord),
     ];
     for (records, code) in cases {
-        let rejected = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, records)])));
+        let rejected = single_result(kafka.call(PRODUCE, produce_request(-1, "t", [(0, records)])));
         assert_eq!(ErrorCode::from_i16(rejected.error_code), code);
         assert_eq!(rejected.base_offset, -1);
         assert!(rejected.error_message.is_some());
     }
     assert_eq!(
-        kafka.produce("t", 0, good),
+        kafka.produce("t", 0, valid),
         0,
         "nothing of all that was stored"
     );
@@ -187,7 +195,7 @@ fn anything_but_one_valid_batch_is_rejected_with_kafka_codes() {
 fn oversized_batches_unsupported_zstd_and_invalid_acks_are_rejected() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
-    let code = |response| ErrorCode::from_i16(only(response).error_code);
+    let code = |response| ErrorCode::from_i16(single_result(response).error_code);
     let long = "x".repeat(1 << 20);
     let request = produce_request(-1, "t", [(0, Some(batch(&[&long])))]);
     assert_eq!(
@@ -200,9 +208,9 @@ fn oversized_batches_unsupported_zstd_and_invalid_acks_are_rejected() {
         ErrorCode::UnsupportedCompressionType
     );
     assert_eq!(code(kafka.call(7, zstd())), ErrorCode::None);
-    let odd = produce_request(2, "t", [(0, Some(batch(&["x"])))]);
+    let invalid_acks = produce_request(2, "t", [(0, Some(batch(&["x"])))]);
     assert_eq!(
-        code(kafka.call(PRODUCE, odd)),
+        code(kafka.call(PRODUCE, invalid_acks)),
         ErrorCode::InvalidRequiredAcks
     );
 }
@@ -210,19 +218,19 @@ fn oversized_batches_unsupported_zstd_and_invalid_acks_are_rejected() {
 #[test]
 fn unknown_topics_and_the_offsets_topic_reject_writes() {
     let (_rig, mut kafka) = start();
-    let code = |response| ErrorCode::from_i16(only(response).error_code);
-    let good = || [(0, Some(batch(&["x"])))];
-    let unknown = produce_request(-1, "nowhere", good());
+    let code = |response| ErrorCode::from_i16(single_result(response).error_code);
+    let valid = || [(0, Some(batch(&["x"])))];
+    let unknown = produce_request(-1, "nowhere", valid());
     assert_eq!(
         code(kafka.call(PRODUCE, unknown)),
         ErrorCode::UnknownTopicOrPartition
     );
-    let mut by_id = produce_request(-1, "", good());
+    let mut by_id = produce_request(-1, "", valid());
     by_id.topic_data[0].topic_id = millrace_model::TopicId([9; 16]);
     assert_eq!(code(kafka.call(13, by_id)), ErrorCode::UnknownTopicId);
     let topic = kafka.topic("__consumer_offsets");
     assert!(topic.is_internal);
-    let internal = produce_request(-1, "__consumer_offsets", good());
+    let internal = produce_request(-1, "__consumer_offsets", valid());
     assert_ne!(code(kafka.call(PRODUCE, internal)), ErrorCode::None);
 }
 
@@ -258,7 +266,7 @@ fn produce_response_has_log_append_time() {
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     kafka.topic("t");
     let request = produce_request(-1, "t", [(0, Some(batch(&["x", "y"])))]);
-    let stored = only(kafka.call(PRODUCE, request));
+    let stored = single_result(kafka.call(PRODUCE, request));
     assert!(stored.log_append_time_ms > 1_600_000_000_000);
     assert_eq!(records(&kafka.fetch("t", 0, 0)), from(0, &["x", "y"]));
 }
@@ -349,22 +357,22 @@ fn records_that_no_consumer_could_read_are_rejected_in_every_codec() {
     let (_rig, mut kafka) = start();
     kafka.topic("t");
     for codec in Compression::ALL {
-        let good = compressed(&["a", "b", "c"], codec);
-        let rubbish = vec![0x7F; good.len() - 61];
-        let request = produce_request(-1, "t", [(0, patched(&good, 61, &rubbish))]);
-        let rejected = only(kafka.call(PRODUCE, request));
+        let valid = compressed(&["a", "b", "c"], codec);
+        let garbage = vec![0x7F; valid.len() - 61];
+        let request = produce_request(-1, "t", [(0, patched(&valid, 61, &garbage))]);
+        let rejected = single_result(kafka.call(PRODUCE, request));
         let code = ErrorCode::from_i16(rejected.error_code);
         assert_eq!(code, ErrorCode::InvalidRecord, "{codec}");
         assert!(rejected.error_message.is_some());
-        kafka.produce("t", 0, good);
+        kafka.produce("t", 0, valid);
     }
     // The second of three records has the offset delta of the third.
     let second = patched(&batch(&["a", "b", "c"]), 61 + 8 + 3, &[4]);
-    let rejected = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, second)])));
+    let rejected = single_result(kafka.call(PRODUCE, produce_request(-1, "t", [(0, second)])));
     let code = ErrorCode::from_i16(rejected.error_code);
     assert_eq!(code, ErrorCode::InvalidRecord);
-    let named = rejected.record_errors.iter().map(|one| one.batch_index);
-    assert_eq!(named.collect::<Vec<_>>(), [1]);
+    let indexes = rejected.record_errors.iter().map(|error| error.batch_index);
+    assert_eq!(indexes.collect::<Vec<_>>(), [1]);
 }
 
 #[test]
@@ -373,8 +381,8 @@ fn a_record_is_found_by_its_timestamp_despite_a_wrong_batch_header() {
     for codec in [Compression::None, Compression::Gzip] {
         let topic = codec.name();
         kafka.topic(topic);
-        let undated = patched(&compressed(&["a", "b", "c"], codec), 35, &[0xFF; 8]);
-        kafka.produce(topic, 0, undated.unwrap());
+        let no_max_timestamp = patched(&compressed(&["a", "b", "c"], codec), 35, &[0xFF; 8]);
+        kafka.produce(topic, 0, no_max_timestamp.unwrap());
         let found = offset_at(&mut kafka, topic, base_time() + 1);
         assert_eq!(found, 1, "{codec}");
     }
@@ -389,7 +397,7 @@ fn leader_only_acks_have_no_timeout() {
             timeout_ms: 0,
             ..produce_request(acks, "t", [(0, Some(batch(&["x"])))])
         };
-        let stored = only(kafka.call(PRODUCE, request));
+        let stored = single_result(kafka.call(PRODUCE, request));
         assert_eq!((stored.error_code, stored.base_offset), (0, offset as i64));
     }
 }
@@ -400,7 +408,8 @@ fn a_retry_older_than_the_cached_batches_is_out_of_order() {
     kafka.topic("t");
     let mut send = |sequence| {
         let batch = stamped(&["x"], stamp(0, sequence));
-        let stored = only(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
+        let stored =
+            single_result(kafka.call(PRODUCE, produce_request(-1, "t", [(0, Some(batch))])));
         ErrorCode::from_i16(stored.error_code)
     };
     for sequence in 0..7 {
@@ -433,7 +442,7 @@ fn a_topic_stores_batches_in_its_codec_and_in_their_order() {
         }
         for offset in 0..40 {
             let (_, response) = kafka.receive(ApiKey::Produce, PRODUCE);
-            let stored = only(response);
+            let stored = single_result(response);
             assert_eq!((stored.error_code, stored.base_offset), (0, offset));
         }
         let data = kafka.fetch(topic, 0, 0);
@@ -460,9 +469,9 @@ fn batches_that_expand_beyond_shard_memory_do_not_deadlock() {
     assert!(short.len() < 10_000);
     // A single request gets its response only after all partitions are stored.
     let request = || {
-        let of = |topic| produce_request(-1, topic, [(0, Some(short.clone()))]).topic_data;
+        let topic_data = |topic| produce_request(-1, topic, [(0, Some(short.clone()))]).topic_data;
         ProduceRequest {
-            topic_data: topics.into_iter().flat_map(of).collect(),
+            topic_data: topics.into_iter().flat_map(topic_data).collect(),
             ..produce_request(-1, "a", [])
         }
     };

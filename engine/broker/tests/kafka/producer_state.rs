@@ -6,7 +6,7 @@ use millrace_engine::config::{ByteSize, Period};
 use millrace_kafka::{ApiKey, PartitionProduceResponse};
 use millrace_model::{ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
 
-use crate::client::{Kafka, PRODUCE, batch, only, produce_request, stamped};
+use crate::client::{Kafka, PRODUCE, batch, produce_request, single_result, stamped};
 use crate::logins::connect;
 use crate::metrics::metric;
 use crate::rig::Rig;
@@ -22,7 +22,7 @@ fn first_batches(kafka: &mut Kafka, ids: std::ops::Range<i64>) -> Vec<PartitionP
         let batch = stamped(&["x"], stamp);
         kafka.send(PRODUCE, produce_request(-1, "t", [(0, Some(batch))]));
     }
-    ids.map(|_| only(kafka.receive(ApiKey::Produce, PRODUCE).1))
+    ids.map(|_| single_result(kafka.receive(ApiKey::Produce, PRODUCE).1))
         .collect()
 }
 
@@ -36,8 +36,8 @@ fn at_the_bound_new_producers_get_a_retriable_error_and_known_ones_are_served() 
     let rejected: Vec<_> = rounds.filter(|response| response.error_code != 0).collect();
     assert!((1..1_000).contains(&rejected.len()), "{}", rejected.len());
     assert!(ErrorCode::from_i16(rejected[0].error_code).is_retriable());
-    let counted = metric(&rig, "millrace_new_producers_refused");
-    assert_eq!(counted, rejected.len() as u64);
+    let refused_count = metric(&rig, "millrace_new_producers_refused");
+    assert_eq!(refused_count, rejected.len() as u64);
     let retry = first_batches(&mut kafka, 0..1).remove(0);
     assert_eq!((retry.error_code, retry.base_offset), (0, 0));
     kafka.produce("t", 0, batch(&["not idempotent"]));

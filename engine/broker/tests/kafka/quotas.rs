@@ -14,8 +14,8 @@ use millrace_kafka::{
 use millrace_model::ErrorCode;
 
 use crate::client::{
-    FETCH, Kafka, PRODUCE, batch, fetch_request, fetched, metadata, only, produce_request,
-    produced, records,
+    FETCH, Kafka, PRODUCE, batch, fetch_request, fetched, metadata, produce_request, produced,
+    records, single_result,
 };
 use crate::logins::connect;
 use crate::metrics::metric;
@@ -38,7 +38,7 @@ fn greedy(rig: &Rig) -> Kafka {
 }
 
 /// Sets or removes a quota.
-pub(crate) fn limit(
+pub(crate) fn set_quota(
     admin: &mut Kafka,
     (kind, name): (&str, Option<&str>),
     key: &str,
@@ -69,7 +69,7 @@ pub(crate) fn limit(
 }
 
 fn limit_greedy(admin: &mut Kafka, key: &str, value: Option<f64>) {
-    limit(admin, ("client-id", Some(GREEDY)), key, value);
+    set_quota(admin, ("client-id", Some(GREEDY)), key, value);
 }
 
 /// Returns a batch that takes minutes at a quota of 1,000 bytes per second.
@@ -86,7 +86,7 @@ fn a_producer_over_quota_is_stored_and_muted_until_the_quota_is_removed() {
     let response = produced(greedy.call(PRODUCE, request()));
     // 500,000 bytes at 1,000 per second, minus one second of burst allowance.
     assert!((490_000..=500_000).contains(&response.throttle_time_ms));
-    assert_eq!(only(response.into()).base_offset, 0);
+    assert_eq!(single_result(response.into()).base_offset, 0);
     // Requests other than Produce are served after a short delay, so that no group loses a member.
     greedy.call(0, ApiVersionsRequest::default());
     greedy.send(PRODUCE, request());
@@ -94,12 +94,12 @@ fn a_producer_over_quota_is_stored_and_muted_until_the_quota_is_removed() {
     let others = produce_request(-1, "t", [(0, Some(batch(&["of others"])))]);
     let response = produced(admin.call(PRODUCE, others));
     assert_eq!(response.throttle_time_ms, 0);
-    assert_eq!(only(response.into()).base_offset, 1);
+    assert_eq!(single_result(response.into()).base_offset, 1);
     limit_greedy(&mut admin, "producer_byte_rate", None);
     let (_, response) = greedy.receive(millrace_kafka::ApiKey::Produce, PRODUCE);
     let response = produced(response);
     assert_eq!(response.throttle_time_ms, 0);
-    assert_eq!(only(response.into()).base_offset, 2);
+    assert_eq!(single_result(response.into()).base_offset, 2);
     assert!(metric(&rig, "millrace_kafka_muted_milliseconds") > 0);
 }
 
@@ -144,12 +144,12 @@ fn a_consumer_over_quota_gets_no_records_and_keeps_its_session() {
     }
     limit_greedy(&mut admin, "consumer_byte_rate", Some(1_000.0));
     let mut greedy = greedy(&rig);
-    let begins = FetchRequest {
+    let initial_fetch = FetchRequest {
         session_epoch: 0,
         ..fetch_request("t", [(0, 0)])
     };
     // A batch that exceeds the quota is returned alone.
-    let first = fetched(greedy.call(FETCH, begins.clone()));
+    let first = fetched(greedy.call(FETCH, initial_fetch.clone()));
     assert_eq!(records(&first.responses[0].partitions[0]).len(), 1);
     assert_eq!(first.throttle_time_ms, 0);
     let next = |session_epoch| FetchRequest {
@@ -213,16 +213,16 @@ fn excess_topic_changes_are_rejected_if_the_client_knows_the_error_code() {
     assert_eq!((code, response.throttle_time_ms > 1_000_000), rejected);
     // Auto-created topics count too.
     let response = greedy.topic("c");
-    let again = ErrorCode::LeaderNotAvailable;
-    assert_eq!(ErrorCode::from_i16(response.error_code), again);
+    let retriable = ErrorCode::LeaderNotAvailable;
+    assert_eq!(ErrorCode::from_i16(response.error_code), retriable);
     assert_eq!(create(&mut admin, 6, "c"), (ErrorCode::None, false));
 }
 
 #[test]
 fn request_quotas_apply_and_survive_a_restart() {
     let (mut rig, mut admin) = start();
-    let all = ("user", None);
-    limit(&mut admin, all, "request_percentage", Some(1e-6));
+    let default_user = ("user", None);
+    set_quota(&mut admin, default_user, "request_percentage", Some(1e-6));
     limit_greedy(&mut admin, "producer_byte_rate", Some(5.0));
     rig.shut_down();
     rig.restart();
@@ -265,13 +265,13 @@ async fn native_clients_pause_until_they_are_within_quota() {
     };
     let greedy = Client::connect(greedy).await.unwrap();
     let sender = producer(&greedy, "t").await;
-    let long = || async {
+    let send_large = || async {
         let record = ProducerRecord::new("x".repeat(500_000));
         sender.send(record).await?.await
     };
     limit_greedy(&mut admin, "producer_byte_rate", Some(1_000.0));
-    long().await.unwrap();
-    let mut second = std::pin::pin!(long());
+    send_large().await.unwrap();
+    let mut second = std::pin::pin!(send_large());
     assert!(poll_once(&mut second).await.is_none());
     // Other clients are not throttled.
     produce(
@@ -300,11 +300,11 @@ async fn native_clients_pause_until_they_are_within_quota() {
 #[test]
 fn connections_above_the_ip_quota_are_closed() {
     let (rig, mut admin) = start();
-    let here = ("ip", Some("127.0.0.1"));
-    limit(&mut admin, here, "connection_creation_rate", Some(1.0));
+    let localhost = ("ip", Some("127.0.0.1"));
+    set_quota(&mut admin, localhost, "connection_creation_rate", Some(1.0));
     let mut opened: Vec<Kafka> = (0..100).map(|_| connect(&rig)).collect();
     // Some connections are closed, because serving all of them would take over a minute.
     assert!(opened.last_mut().unwrap().is_closed());
-    limit(&mut admin, here, "connection_creation_rate", None);
+    set_quota(&mut admin, localhost, "connection_creation_rate", None);
     connect(&rig).call(0, ApiVersionsRequest::default());
 }

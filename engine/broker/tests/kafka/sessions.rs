@@ -77,8 +77,11 @@ fn sessions_and_epochs_that_are_not_known_are_errors() {
     let id = fetch(&mut kafka, (0, 0), &[(0, 0)]).session_id;
     let skipped = fetch(&mut kafka, (id, 2), &[]);
     assert_eq!(code(&skipped), ErrorCode::InvalidFetchSessionEpoch);
-    let without = fetch(&mut kafka, (id, -1), &[(0, 0)]);
-    assert_eq!((code(&without), without.session_id), (ErrorCode::None, 0));
+    let sessionless = fetch(&mut kafka, (id, -1), &[(0, 0)]);
+    assert_eq!(
+        (code(&sessionless), sessionless.session_id),
+        (ErrorCode::None, 0)
+    );
     let closed = fetch(&mut kafka, (id, 1), &[]);
     assert_eq!(code(&closed), ErrorCode::FetchSessionIdNotFound);
 }

@@ -51,7 +51,7 @@ fn set(kafka: &mut Kafka, (resource_type, resource): (i8, &str), setting: &str) 
 }
 
 /// Joins, waits for this many partitions of `t`, and leaves. Returns the heartbeat interval.
-fn visit(kafka: &mut Kafka, group: &str, partitions: usize) -> i32 {
+fn join_and_leave(kafka: &mut Kafka, group: &str, partitions: usize) -> i32 {
     for _ in 0..6_000 {
         let Response::ShareGroupHeartbeat(joined) = kafka.call(1, join(group, "t")) else {
             panic!("another response")
@@ -111,7 +111,7 @@ fn start() -> (Rig, Kafka) {
 fn a_group_that_starts_at_the_end_skips_nothing_later() {
     let (_rig, kafka) = &mut start();
     assert_eq!(progress(kafka, "g"), []);
-    visit(kafka, "g", 1);
+    join_and_leave(kafka, "g", 1);
     kafka.produce("t", 0, batch(&["c"]));
     let topics = vec![CreatePartitionsTopic {
         name: "t".to_owned(),
@@ -125,7 +125,7 @@ fn a_group_that_starts_at_the_end_skips_nothing_later() {
     };
     assert_eq!(error(kafka, 3, grow), ErrorCode::None);
     kafka.produce("t", 1, batch(&["d", "e", "f"]));
-    visit(kafka, "g", 2);
+    join_and_leave(kafka, "g", 2);
     assert_eq!(progress(kafka, "g"), [(2, 1), (0, 3)]);
 
     assert_eq!(error(kafka, 0, reset("g", "t", 1_000)), ErrorCode::None);
@@ -144,7 +144,7 @@ fn a_group_that_starts_at_the_end_skips_nothing_later() {
     );
     assert_eq!(error(kafka, 0, delete_offsets("g", "t")), ErrorCode::None);
     assert_eq!(progress(kafka, "g"), []);
-    visit(kafka, "g", 2);
+    join_and_leave(kafka, "g", 2);
     assert_eq!(progress(kafka, "g"), [(3, 0), (3, 0)]);
 }
 
@@ -152,7 +152,7 @@ fn a_group_that_starts_at_the_end_skips_nothing_later() {
 fn every_member_gets_a_part_of_each_topic() {
     let (_rig, kafka) = &mut start();
     kafka.topic("quiet");
-    visit(kafka, "g", 1);
+    join_and_leave(kafka, "g", 1);
     eventually("both topics for both members", || {
         let topics = ["a", "b"].map(|member| {
             let request = ShareGroupHeartbeatRequest {
@@ -172,7 +172,7 @@ fn every_member_gets_a_part_of_each_topic() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_metrics_show_the_lag_of_an_empty_group_in_a_recreated_topic() {
     let (rig, kafka) = &mut start();
-    visit(kafka, "g", 1);
+    join_and_leave(kafka, "g", 1);
     let client = rig.client().await;
     client.delete_topic("t").await.unwrap();
     client.create_topic("t", Some(1), &[]).await.unwrap();
@@ -198,7 +198,7 @@ fn settings_decide_the_start_and_the_heartbeat_interval() {
         ] {
             assert_eq!(set(kafka, (GROUP, policy), setting), ErrorCode::None);
         }
-        assert_eq!(visit(kafka, policy, 1), 7_000);
+        assert_eq!(join_and_leave(kafka, policy, 1), 7_000);
         assert_eq!(progress(kafka, policy), [expected], "{policy}");
     }
     kafka.topic("dlq.compacted");
@@ -307,7 +307,7 @@ fn an_id_belongs_to_one_type_of_group_until_it_is_deleted() {
         topics,
         ..Default::default()
     };
-    visit(kafka, "g", 1);
+    join_and_leave(kafka, "g", 1);
     for (group, code) in [
         ("g", ErrorCode::UnknownMemberId),
         ("missing", ErrorCode::GroupIdNotFound),

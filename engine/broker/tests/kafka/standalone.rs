@@ -37,9 +37,8 @@ fn a_standalone_broker_is_a_quorum_of_one() {
         (1, 0)
     );
     assert_eq!(partition.current_voters[0].replica_id, partition.leader_id);
-    let me = partition.leader_id;
-    let Response::UnregisterBroker(response) =
-        kafka.call(0, UnregisterBrokerRequest { broker_id: me })
+    let broker_id = partition.leader_id;
+    let Response::UnregisterBroker(response) = kafka.call(0, UnregisterBrokerRequest { broker_id })
     else {
         panic!("another response");
     };
@@ -73,8 +72,8 @@ fn reassignments_and_elections_change_nothing() {
         ErrorCode::InvalidReplicaAssignment
     );
     assert_eq!(reassign(None), ErrorCode::NoReassignmentInProgress);
-    let all = ListPartitionReassignmentsRequest::default();
-    let Response::ListPartitionReassignments(response) = kafka.call(0, all) else {
+    let list_all = ListPartitionReassignmentsRequest::default();
+    let Response::ListPartitionReassignments(response) = kafka.call(0, list_all) else {
         panic!("another response");
     };
     assert_eq!((response.error_code, response.topics), (0, vec![]));

@@ -24,16 +24,16 @@ use crate::share::consumer::ShareConsumer;
 
 /// Kafka's codes for the topic resource type and the topic configuration source.
 const TOPIC: i8 = 2;
-const OF_TOPIC: i8 = 1;
+const TOPIC_SOURCE: i8 = 1;
 
 /// The timestamp of the first record of each partition; the others follow a millisecond apart.
-const BEGAN_MS: i64 = 1_766_000_000_000;
+const FIRST_TIMESTAMP_MS: i64 = 1_766_000_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_earlier_releases_is_read_completely() {
     for folder in folders() {
-        let holds = fs::read(folder.join("holds.json")).unwrap();
-        let holds: Value = serde_json::from_slice(&holds).unwrap();
+        let manifest = fs::read(folder.join("holds.json")).unwrap();
+        let manifest: Value = serde_json::from_slice(&manifest).unwrap();
         for archive in ["clean.tar.zst", "killed.tar.zst"] {
             let archive = folder.join(archive);
             println!("{}", archive.display());
@@ -42,19 +42,19 @@ async fn data_of_earlier_releases_is_read_completely() {
                 // The groups are as old as the archive.
                 config.offsets_retention_minutes = Minutes(NonZeroU32::MAX);
             });
-            if let Some(queue) = holds.get("queue") {
+            if let Some(queue) = manifest.get("queue") {
                 assert_queue(&rig, queue);
                 continue;
             }
-            if holds.get("mirrored").is_some() {
-                assert_mirror(&rig, &holds).await;
+            if manifest.get("mirrored").is_some() {
+                assert_mirror(&rig, &manifest).await;
                 continue;
             }
-            assert_holds(&rig, &holds).await;
+            assert_matches_manifest(&rig, &manifest).await;
             rig.shut_down();
             rig.restart();
-            assert_holds(&rig, &holds).await;
-            assert_closes(&mut rig, &holds);
+            assert_matches_manifest(&rig, &manifest).await;
+            assert_requires_login(&mut rig, &manifest);
         }
     }
 }
@@ -71,16 +71,20 @@ fn assert_queue(rig: &Rig, queue: &Value) {
 }
 
 /// Checks a mirror of Apache Kafka whose source is gone: its batches, stages and group offsets.
-async fn assert_mirror(rig: &Rig, holds: &Value) {
+async fn assert_mirror(rig: &Rig, manifest: &Value) {
     let mut kafka = connect(rig);
-    for (topic, expected) in holds["mirrored"].as_object().unwrap() {
+    for (topic, expected) in manifest["mirrored"].as_object().unwrap() {
         let from = expected["start"].as_i64().unwrap();
-        let found = batches(&kafka.fetch(topic, 0, from)).into_iter();
-        let found = found.map(|it| *RecordBatch::check(&it).unwrap().header());
-        let found = found
+        let actual = batches(&kafka.fetch(topic, 0, from)).into_iter();
+        let actual = actual.map(|it| *RecordBatch::check(&it).unwrap().header());
+        let actual = actual
             .filter(|it| it.record_count > 0)
             .map(|it| (it.base_offset.0, it.crc));
-        assert_eq!(json!(Vec::from_iter(found)), expected["batches"], "{topic}");
+        assert_eq!(
+            json!(Vec::from_iter(actual)),
+            expected["batches"],
+            "{topic}"
+        );
     }
     assert_eq!(
         committed(&mut kafka, "billing"),
@@ -102,21 +106,21 @@ async fn assert_mirror(rig: &Rig, holds: &Value) {
     for it in topics {
         assert_eq!(
             it["state"],
-            holds["mirrored"][it["topic"].as_str().unwrap()]["state"]
+            manifest["mirrored"][it["topic"].as_str().unwrap()]["state"]
         );
     }
 }
 
 /// Checks that the first user enables authentication on a previously open cluster, which requires a
 /// metadata upgrade.
-fn assert_closes(rig: &mut Rig, holds: &Value) {
+fn assert_requires_login(rig: &mut Rig, manifest: &Value) {
     assert_eq!(set_password(&mut connect(rig), "admin"), ErrorCode::None);
     rig.shut_down();
     rig.restart();
     let mut anonymous = connect(rig);
     anonymous.send(12, MetadataRequest::default());
     assert!(anonymous.is_closed());
-    assert_eq!(topics(&mut connect_as(rig, "admin")), holds["topics"]);
+    assert_eq!(topics(&mut connect_as(rig, "admin")), manifest["topics"]);
 }
 
 fn folders() -> Vec<PathBuf> {
@@ -132,26 +136,26 @@ pub(crate) fn unpack(archive: &Path, directory: &Path) {
     tar::Archive::new(tar).unpack(directory).unwrap();
 }
 
-async fn assert_holds(rig: &Rig, holds: &Value) {
+async fn assert_matches_manifest(rig: &Rig, manifest: &Value) {
     // The client trusts the certificate that is in the directory.
     let client = rig.client().await;
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
-    assert_eq!(topics(&mut kafka), holds["topics"]);
-    for topic in holds["topics"].as_object().unwrap().keys() {
-        for (log, found) in logs(&client, topic).await {
-            match holds["newest"].get(&log) {
-                Some(newest) => assert_newest(&found, newest, &log),
-                None => assert_records(&found, &holds["records"][&log], &log),
+    assert_eq!(topics(&mut kafka), manifest["topics"]);
+    for topic in manifest["topics"].as_object().unwrap().keys() {
+        for (log, actual) in logs(&client, topic).await {
+            match manifest["newest"].get(&log) {
+                Some(newest) => assert_newest(&actual, newest, &log),
+                None => assert_records(&actual, &manifest["records"][&log], &log),
             }
         }
     }
-    for (log, codec) in holds["codecs"].as_object().unwrap() {
+    for (log, codec) in manifest["codecs"].as_object().unwrap() {
         let (topic, partition) = log.rsplit_once('-').unwrap();
         let batch = batches(&kafka.fetch(topic, partition.parse().unwrap(), 0)).remove(0);
         let compression = RecordBatch::check(&batch).unwrap().header().compression;
         assert_eq!(compression.name(), codec, "{log}");
     }
-    for (group, offsets) in holds["groups"].as_object().unwrap() {
+    for (group, offsets) in manifest["groups"].as_object().unwrap() {
         assert_eq!(&committed(&mut kafka, group), offsets, "{group}");
     }
 }
@@ -162,8 +166,8 @@ fn topics(kafka: &mut Kafka) -> Value {
         topics: None,
         ..Default::default()
     };
-    let all = metadata(kafka.call(12, request)).topics;
-    let of_users = all.into_iter().filter(|topic| !topic.is_internal);
+    let all_topics = metadata(kafka.call(12, request)).topics;
+    let of_users = all_topics.into_iter().filter(|topic| !topic.is_internal);
     let described = of_users.map(|topic| {
         let (name, partitions) = (topic.name.unwrap(), topic.partitions.len());
         let settings = settings(kafka, &name);
@@ -187,9 +191,11 @@ fn settings(kafka: &mut Kafka, topic: &str) -> BTreeMap<String, Option<String>> 
     let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
         panic!("another answer");
     };
-    let all = response.results.remove(0).configs.into_iter();
-    let own = all.filter(|config| config.config_source == OF_TOPIC);
-    own.map(|config| (config.name, config.value)).collect()
+    let configs = response.results.remove(0).configs.into_iter();
+    let overrides = configs.filter(|config| config.config_source == TOPIC_SOURCE);
+    overrides
+        .map(|config| (config.name, config.value))
+        .collect()
 }
 
 /// The records of each partition of a topic.
@@ -205,29 +211,29 @@ async fn logs(client: &Client, topic: &str) -> BTreeMap<String, Vec<ConsumerReco
     logs
 }
 
-fn assert_records(found: &[ConsumerRecord], listed: &Value, log: &str) {
+fn assert_records(actual: &[ConsumerRecord], listed: &Value, log: &str) {
     let listed = listed.as_array().unwrap();
-    for (found, listed) in found.iter().zip(listed) {
-        let headers = found.headers.iter();
+    for (actual, listed) in actual.iter().zip(listed) {
+        let headers = actual.headers.iter();
         let headers = headers.map(|header| json!([text(&header.key), or_null(&header.value)]));
         let headers: Vec<_> = headers.collect();
         let as_listed = json!([
-            found.offset.0,
-            or_null(&found.key),
-            or_null(&found.value),
+            actual.offset.0,
+            or_null(&actual.key),
+            or_null(&actual.value),
             headers
         ]);
         assert_eq!(&as_listed, listed, "{log}");
-        let written = i64::try_from(found.offset.0).unwrap() + BEGAN_MS;
-        assert_eq!(found.timestamp.0, written, "{log}");
+        let written = i64::try_from(actual.offset.0).unwrap() + FIRST_TIMESTAMP_MS;
+        assert_eq!(actual.timestamp.0, written, "{log}");
     }
-    assert_eq!(found.len(), listed.len(), "{log}");
+    assert_eq!(actual.len(), listed.len(), "{log}");
 }
 
 /// Compaction may have removed more records, but never the newest of a key.
-fn assert_newest(found: &[ConsumerRecord], listed: &Value, log: &str) {
+fn assert_newest(actual: &[ConsumerRecord], listed: &Value, log: &str) {
     let mut newest = BTreeMap::new();
-    for record in found {
+    for record in actual {
         let value = json!([record.offset.0, or_null(&record.value)]);
         newest.insert(text(record.key.as_ref().unwrap()), value);
     }
@@ -236,13 +242,15 @@ fn assert_newest(found: &[ConsumerRecord], listed: &Value, log: &str) {
 }
 
 fn or_null(bytes: &Option<Bytes>) -> Value {
-    bytes.as_ref().map_or(Value::Null, |bytes| shown(bytes))
+    bytes
+        .as_ref()
+        .map_or(Value::Null, |bytes| display_value(bytes))
 }
 
 /// Formats bytes as text, or as a repeated text and its count.
-fn shown(bytes: &[u8]) -> Value {
-    const LONG: usize = 1000;
-    if bytes.len() < LONG {
+fn display_value(bytes: &[u8]) -> Value {
+    const LONG_VALUE_LEN: usize = 1000;
+    if bytes.len() < LONG_VALUE_LEN {
         return json!(text(bytes));
     }
     let unit = bytes.iter().position(|byte| *byte == b'.').unwrap() + 1;

@@ -23,9 +23,9 @@ struct Consumer {
 
 impl Consumer {
     fn send(&mut self, max_wait_ms: i32, max_bytes: i32) {
-        let named = self.positions.clone().into_iter();
-        let named = named.filter(|(index, offset)| self.sent.get(index) != Some(offset));
-        let gone = self
+        let changed = self.positions.clone().into_iter();
+        let changed = changed.filter(|(index, offset)| self.sent.get(index) != Some(offset));
+        let forgotten = self
             .sent
             .keys()
             .filter(|it| !self.positions.contains_key(it));
@@ -36,10 +36,10 @@ impl Consumer {
             max_bytes,
             forgotten_topics_data: vec![ForgottenTopic {
                 topic: "t".to_owned(),
-                partitions: gone.copied().collect(),
+                partitions: forgotten.copied().collect(),
                 ..Default::default()
             }],
-            ..fetch_request("t", named)
+            ..fetch_request("t", changed)
         };
         self.kafka.send(FETCH, request);
     }
@@ -48,7 +48,7 @@ impl Consumer {
     fn receive(&mut self) -> Vec<PartitionData> {
         let response = fetched(self.kafka.receive(ApiKey::Fetch, FETCH).1);
         assert_eq!(response.error_code, 0);
-        let all: Vec<_> = response
+        let partitions: Vec<_> = response
             .responses
             .into_iter()
             .flat_map(|it| it.partitions)
@@ -58,19 +58,20 @@ impl Consumer {
             self.sent = self.positions.clone();
         } else {
             assert!(
-                all.iter()
+                partitions
+                    .iter()
                     .map(|it| &it.partition_index)
                     .eq(self.positions.keys())
             );
         }
-        for data in &all {
+        for data in &partitions {
             let position = self.positions.get_mut(&data.partition_index).unwrap();
             for (offset, _) in records(data) {
                 assert_eq!(offset.cast_signed(), *position);
                 *position += 1;
             }
         }
-        all
+        partitions
     }
 
     fn poll(&mut self) -> Vec<PartitionData> {
@@ -80,7 +81,7 @@ impl Consumer {
 }
 
 /// Runs a test with a producer and a consumer of all partitions, with a session and without.
-fn both(test: impl Fn(&Rig, Kafka, Consumer)) {
+fn with_and_without_session(test: impl Fn(&Rig, Kafka, Consumer)) {
     for epoch in [0, -1] {
         let rig = Rig::start_with(|config| {
             config.cores = Cores::Count(3.try_into().unwrap());
@@ -102,7 +103,7 @@ fn both(test: impl Fn(&Rig, Kafka, Consumer)) {
 
 #[test]
 fn only_changed_partitions_are_read() {
-    both(|rig, mut producer, mut consumer| {
+    with_and_without_session(|rig, mut producer, mut consumer| {
         let counters = [
             Counter::KafkaPartitionsOwned,
             Counter::KafkaPartitionsForeign,
@@ -125,7 +126,7 @@ fn only_changed_partitions_are_read() {
 
 #[test]
 fn a_fetch_finds_all_acknowledged_records_after_seeks_pauses_and_short_responses() {
-    both(|_, mut producer, mut consumer| {
+    with_and_without_session(|_, mut producer, mut consumer| {
         let (mut random, mut ends) = (fastrand::Rng::with_seed(38), [0; PARTITIONS as usize]);
         for _ in 0..600 {
             let index = random.i32(0..PARTITIONS);
@@ -153,7 +154,7 @@ fn a_fetch_finds_all_acknowledged_records_after_seeks_pauses_and_short_responses
 
 #[test]
 fn idle_partitions_report_the_deletion_of_their_topic_and_follow_its_name() {
-    both(|_, mut producer, mut consumer| {
+    with_and_without_session(|_, mut producer, mut consumer| {
         let request = DeleteTopicsRequest {
             topic_names: vec!["t".to_owned()],
             timeout_ms: 30_000,

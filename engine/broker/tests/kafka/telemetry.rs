@@ -114,7 +114,7 @@ fn clients_push_subscribed_metrics() {
         ErrorCode::from_i16(response.error_code)
     };
     let name = "org.apache.kafka.producer.record.queue.time.avg";
-    let (none, gzip) = (0, 1);
+    let (uncompressed, gzip) = (0, 1);
     let subscription = response.subscription_id;
     let rejected = [
         (
@@ -122,13 +122,13 @@ fn clients_push_subscribed_metrics() {
             push(
                 ClientInstanceId::default(),
                 subscription,
-                none,
+                uncompressed,
                 message(name, 1.0),
             ),
         ),
         (
             ErrorCode::UnknownSubscriptionId,
-            push(id, subscription + 1, none, message(name, 1.0)),
+            push(id, subscription + 1, uncompressed, message(name, 1.0)),
         ),
         (
             ErrorCode::UnsupportedCompressionType,
@@ -136,7 +136,7 @@ fn clients_push_subscribed_metrics() {
         ),
         (
             ErrorCode::InvalidRecord,
-            push(id, subscription, none, vec![0xff; 9]),
+            push(id, subscription, uncompressed, vec![0xff; 9]),
         ),
         (
             ErrorCode::InvalidRecord,
@@ -147,11 +147,11 @@ fn clients_push_subscribed_metrics() {
         assert_eq!(code, expected);
     }
     assert_eq!(
-        push(id, subscription, none, message(name, 12.5)),
+        push(id, subscription, uncompressed, message(name, 12.5)),
         ErrorCode::None
     );
-    let again = push(id, subscription, none, message(name, 13.0));
-    assert_eq!(again, ErrorCode::ThrottlingQuotaExceeded);
+    let repeated = push(id, subscription, uncompressed, message(name, 13.0));
+    assert_eq!(repeated, ErrorCode::ThrottlingQuotaExceeded);
 
     let page = get(&rig, "/clients?format=json");
     let document: ClientsDocument = serde_json::from_str(&page).unwrap();
@@ -207,17 +207,17 @@ fn a_collector_is_sent_metrics_and_slow_batches() {
     kafka.produce("t", 0, batch(&["x"]));
     loop {
         let (path, body) = next_request(&collector);
-        let (kind, scopes, all) = match path.as_str() {
+        let (kind, scopes, items) = match path.as_str() {
             "/v1/metrics" => ("resourceMetrics", "scopeMetrics", "metrics"),
             "/v1/traces" => ("resourceSpans", "scopeSpans", "spans"),
             other => panic!("{other}"),
         };
-        let all = body[kind][0][scopes][0][all].as_array().unwrap();
-        let named = |name: &str| all.iter().any(|it| it["name"] == name);
+        let items = body[kind][0][scopes][0][items].as_array().unwrap();
+        let has_name = |name: &str| items.iter().any(|it| it["name"] == name);
         if path == "/v1/metrics" {
-            assert!(named("millrace_stage_duration_seconds"));
+            assert!(has_name("millrace_stage_duration_seconds"));
         } else {
-            assert!(named("produce t") && named("device"), "{all:?}");
+            assert!(has_name("produce t") && has_name("device"), "{items:?}");
             break;
         }
     }

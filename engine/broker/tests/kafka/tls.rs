@@ -20,15 +20,15 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::client::{
-    FETCH, Kafka, PRODUCE, batch, fetch_request, fetched, from, metadata, only, produce_request,
-    records,
+    FETCH, Kafka, PRODUCE, batch, fetch_request, fetched, from, metadata, produce_request, records,
+    single_result,
 };
 use crate::logins::{connect, connect_as, password_of, set_password};
 use crate::metrics::metric;
-use crate::quotas::limit;
+use crate::quotas::set_quota;
 use crate::rig::Rig;
 
-struct Secured {
+struct TlsClient {
     stream: StreamOwned<ClientConnection, TcpStream>,
     /// Encodes the frames.
     plain: Kafka,
@@ -41,7 +41,7 @@ struct CertificateAuthority {
 }
 
 /// A client's certificate and private key.
-type Proof = (CertificateDer<'static>, PrivateKeyDer<'static>);
+type ClientIdentity = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
 impl CertificateAuthority {
     fn new(name: &str) -> Self {
@@ -54,7 +54,7 @@ impl CertificateAuthority {
         Self { pem, issuer }
     }
 
-    fn sign(&self, user: &str) -> Proof {
+    fn sign(&self, user: &str) -> ClientIdentity {
         let pair = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, user);
@@ -65,7 +65,7 @@ impl CertificateAuthority {
     }
 }
 
-impl Secured {
+impl TlsClient {
     fn connect(rig: &Rig, version: &'static rustls::SupportedProtocolVersion) -> Self {
         Self::connect_as(rig, version, None)
     }
@@ -73,7 +73,7 @@ impl Secured {
     fn connect_as(
         rig: &Rig,
         version: &'static rustls::SupportedProtocolVersion,
-        proof: Option<Proof>,
+        proof: Option<ClientIdentity>,
     ) -> Self {
         let addr = rig.broker().kafka().unwrap();
         let certificate = rig.data_dir().join("tls/cert.pem");
@@ -163,7 +163,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
     let long = "x".repeat(900_000);
     for (offset, version) in (0..).zip([&rustls::version::TLS13, &rustls::version::TLS12]) {
         // The partitions belong to different shards, so the connection moves wherever it was accepted.
-        let mut secured = Secured::connect(&rig, version);
+        let mut secured = TlsClient::connect(&rig, version);
         for index in 0..2 {
             let response = metadata(secured.call(12, MetadataRequest::default()));
             assert_eq!(
@@ -172,7 +172,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
             );
             for at in 0..3 {
                 let request = produce_request(-1, "t", [(index, Some(batch(&[&long])))]);
-                let stored = only(secured.call(PRODUCE, request));
+                let stored = single_result(secured.call(PRODUCE, request));
                 assert_eq!(
                     (stored.error_code, stored.base_offset),
                     (0, offset * 3 + at)
@@ -217,7 +217,7 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
     for number in 0.. {
         // Each version with each partition.
         let index = number % 2;
-        let mut alice = Secured::connect(&rig, versions[number as usize / 2 % 2]);
+        let mut alice = TlsClient::connect(&rig, versions[number as usize / 2 % 2]);
         alice.log_in("alice");
         // All requests are in flight before the first response or the handoff.
         let request = || produce_request(-1, "t", [(index, Some(batch(&["x"])))]);
@@ -227,16 +227,19 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
         let begin = &mut stored[index as usize];
         for (offset, id) in (*begin..).zip(ids) {
             let (received, response) = alice.receive(ApiKey::Produce, PRODUCE).unwrap();
-            let one = only(response);
-            assert_eq!((received, one.error_code, one.base_offset), (id, 0, offset));
+            let result = single_result(response);
+            assert_eq!(
+                (received, result.error_code, result.base_offset),
+                (id, 0, offset)
+            );
         }
-        let found = fetched(alice.call(FETCH, fetch_request("t", [(index, *begin)])));
-        let found = records(&found.responses[0].partitions[0]).len();
-        assert_eq!(found, IN_FLIGHT as usize);
+        let actual = fetched(alice.call(FETCH, fetch_request("t", [(index, *begin)])));
+        let actual = records(&actual.responses[0].partitions[0]).len();
+        assert_eq!(actual, IN_FLIGHT as usize);
         *begin += IN_FLIGHT;
         // The principal is still alice.
         let rejected = produce_request(-1, "of-others", [(index, Some(batch(&["x"])))]);
-        let rejected = only(alice.call(PRODUCE, rejected)).error_code;
+        let rejected = single_result(alice.call(PRODUCE, rejected)).error_code;
         assert_eq!(rejected, ErrorCode::TopicAuthorizationFailed as i16);
         if metric(&rig, "millrace_kafka_connections_moved") >= moves {
             break;
@@ -247,15 +250,15 @@ fn a_tls_login_persists_when_requests_and_the_connection_move() {
 #[test]
 fn tls_records_of_any_length_work_and_invalid_ones_disconnect() {
     let rig = Rig::start();
-    let mut secured = Secured::connect(&rig, &rustls::version::TLS13);
+    let mut secured = TlsClient::connect(&rig, &rustls::version::TLS13);
     secured.plain.topic("t");
     let long = "x".repeat(150_000);
     for (offset, len) in [150_001, 16_384, 3_600, 700].into_iter().enumerate() {
         let request = produce_request(-1, "t", [(0, Some(batch(&[&long])))]);
         let response = secured.call_in_records(len, PRODUCE, request).unwrap();
-        assert_eq!(only(response).base_offset, offset as i64);
+        assert_eq!(single_result(response).base_offset, offset as i64);
     }
-    let mut other = Secured::connect(&rig, &rustls::version::TLS12);
+    let mut other = TlsClient::connect(&rig, &rustls::version::TLS12);
     other.call(12, MetadataRequest::default());
     // A forged, unencrypted TLS record of 32 bytes.
     let mut forged = vec![0x17, 3, 3, 0, 32];
@@ -272,7 +275,7 @@ fn close_notify_is_echoed_with_and_without_requests_and_quotas() {
     for has_quotas in [false, true] {
         if has_quotas {
             let of_another = ("client-id", Some("another"));
-            limit(
+            set_quota(
                 &mut connect(&rig),
                 of_another,
                 "producer_byte_rate",
@@ -280,7 +283,7 @@ fn close_notify_is_echoed_with_and_without_requests_and_quotas() {
             );
         }
         for sends_request in [false, true] {
-            let mut secured = Secured::connect(&rig, &rustls::version::TLS13);
+            let mut secured = TlsClient::connect(&rig, &rustls::version::TLS13);
             secured.call(12, MetadataRequest::default());
             let StreamOwned { conn, sock } = &mut secured.stream;
             sock.set_read_timeout(Some(Duration::from_secs(30)))
@@ -322,7 +325,7 @@ fn the_client_ca_is_reloaded_at_run_time() {
     let config = config.unwrap();
     let gets_in = |ca: &CertificateAuthority| {
         let proof = Some(ca.sign("alice"));
-        let mut secured = Secured::connect_as(&rig, &rustls::version::TLS13, proof);
+        let mut secured = TlsClient::connect_as(&rig, &rustls::version::TLS13, proof);
         secured.try_call(12, MetadataRequest::default()).is_ok()
     };
     assert!(gets_in(&old) && !gets_in(&new));

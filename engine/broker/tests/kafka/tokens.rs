@@ -100,7 +100,7 @@ fn log_in(rig: &Rig, token: &str) -> (Kafka, SaslAuthenticateResponse) {
     (kafka, response)
 }
 
-fn is_in(response: &SaslAuthenticateResponse) -> bool {
+fn is_authenticated(response: &SaslAuthenticateResponse) -> bool {
     assert_eq!(response.error_code, 0);
     response.auth_bytes.expose().is_empty()
 }
@@ -112,7 +112,7 @@ fn a_token_authenticates_until_it_expires() {
     let url = format!("file://{}", file.path().display());
     let rig = Rig::start_with(|config| issued(config, &url));
     let (mut kafka, reply) = log_in(&rig, &token(1, &claims()));
-    assert!(is_in(&reply));
+    assert!(is_authenticated(&reply));
     assert!((1..=600_000).contains(&reply.session_lifetime_ms));
     kafka.topic("t");
     kafka.produce("t", 0, batch(&["of alice"]));
@@ -120,7 +120,7 @@ fn a_token_authenticates_until_it_expires() {
     let mut short = claims();
     short["exp"] = json!(now() + 1);
     let (mut kafka, reply) = log_in(&rig, &token(1, &short));
-    assert!(is_in(&reply));
+    assert!(is_authenticated(&reply));
     // Requests succeed until the token expires.
     loop {
         kafka.send(0, ApiVersionsRequest::default());
@@ -129,21 +129,21 @@ fn a_token_authenticates_until_it_expires() {
         }
     }
 
-    let with = |name: &str, value: Value| {
+    let with_claim = |name: &str, value: Value| {
         let mut claims = claims();
         claims[name] = value;
         token(1, &claims)
     };
     let unsigned = text(json!({"alg": "none"}).to_string().as_bytes());
     for bad in [
-        with("exp", json!(now() - 60)),
-        with("aud", json!("others")),
-        with("iss", json!("others")),
+        with_claim("exp", json!(now() - 60)),
+        with_claim("aud", json!("others")),
+        with_claim("iss", json!("others")),
         token(2, &claims()),
         format!("{unsigned}.{}.", text(claims().to_string().as_bytes())),
     ] {
         let (mut kafka, reply) = log_in(&rig, &bad);
-        assert!(!is_in(&reply), "{bad}");
+        assert!(!is_authenticated(&reply), "{bad}");
         let response = authenticate(&mut kafka, "\x01".to_owned());
         let code = ErrorCode::from_i16(response.error_code);
         assert_eq!(code, ErrorCode::SaslAuthenticationFailed);
@@ -180,7 +180,7 @@ fn keys_are_reloaded_and_kept_if_the_reload_fails() {
     let document = Arc::new(Mutex::new(key_set(1)));
     let url = format!("http://{}/keys", serve(Arc::clone(&document)));
     let rig = Rig::start_with(|config| issued(config, &url));
-    let gets_in = |seed| is_in(&log_in(&rig, &token(seed, &claims())).1);
+    let gets_in = |seed| is_authenticated(&log_in(&rig, &token(seed, &claims())).1);
     assert!(gets_in(1) && !gets_in(2));
     *document.lock().unwrap() = key_set(2);
     while !gets_in(2) {}

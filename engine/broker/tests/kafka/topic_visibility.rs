@@ -204,7 +204,7 @@ async fn a_transaction_shows_only_the_topics_that_the_caller_may_describe() {
     let mut options = rig.options();
     options.credentials = Some(Credentials::new("alice", password_of("alice")));
     let native = Client::connect(options).await.unwrap();
-    for shown in [
+    for description in [
         format!("{:?}", describe(&mut connect_as(&rig, "alice"))),
         format!("{:?}", native.describe_transaction("till").await.unwrap()),
         format!("{:?}", native.list_transactions().await.unwrap()),
@@ -213,8 +213,8 @@ async fn a_transaction_shows_only_the_topics_that_the_caller_may_describe() {
         native.observe("/sample").await.unwrap(),
     ] {
         assert!(
-            shown.contains("mine") && !shown.contains("theirs"),
-            "{shown}"
+            description.contains("mine") && !description.contains("theirs"),
+            "{description}"
         );
     }
 }

@@ -49,7 +49,7 @@ fn lock_both<S, R>((sender, receiver): (S, R)) -> (Locked<S>, Locked<R>) {
         inner: Some(sender),
         lock: Arc::default(),
     };
-    let receiver = sender.lock_too(receiver);
+    let receiver = sender.share_lock(receiver);
     (sender, receiver)
 }
 
@@ -58,7 +58,7 @@ impl<T> Locked<T> {
         self.inner.as_ref().unwrap()
     }
 
-    fn lock_too<U>(&self, other: U) -> Locked<U> {
+    fn share_lock<U>(&self, other: U) -> Locked<U> {
         Locked {
             inner: Some(other),
             lock: Arc::clone(&self.lock),
@@ -75,7 +75,7 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn send_async(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> {
-        self.lock_too(self.inner().send_async(message))
+        self.share_lock(self.inner().send_async(message))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -86,13 +86,13 @@ impl<T> Sender<T> {
 
 impl<T> Receiver<T> {
     pub(crate) fn recv_async(&self) -> impl Future<Output = Result<T, RecvError>> {
-        self.lock_too(self.inner().recv_async())
+        self.share_lock(self.inner().recv_async())
     }
 }
 
 impl<T: Clone> Clone for Locked<T> {
     fn clone(&self) -> Self {
-        self.lock_too(self.inner().clone())
+        self.share_lock(self.inner().clone())
     }
 }
 

@@ -47,11 +47,11 @@ impl Home {
 }
 
 /// Sleeps until the doorbell has rung, as both runtimes do.
-pub(crate) fn await_ring(doorbell: &Doorbell) {
+pub(crate) fn wait_for_doorbell(doorbell: &Doorbell) {
     while !doorbell.take_rung() {
         doorbell.sleep_unless_rung(|| {
             wait_readable(doorbell.descriptor());
-            doorbell.silence();
+            doorbell.drain();
         });
     }
 }
@@ -60,7 +60,11 @@ struct IsWoken(AtomicBool, crate::ExecutorId);
 
 impl Wake for IsWoken {
     fn wake(self: Arc<Self>) {
-        assert_eq!(self.1, crate::place(), "only its own shard wakes a task");
+        assert_eq!(
+            self.1,
+            crate::executor_id(),
+            "only its own shard wakes a task"
+        );
         self.0.swap(true, Ordering::Release);
     }
 }
@@ -70,7 +74,7 @@ pub(crate) fn run<F: Future>(future: F) -> F::Output {
     let doorbell = Arc::new(Doorbell::new().unwrap());
     let home = Home { pool: Pool::new(1) };
     CURRENT.with(|current| current.replace(Some(Rc::new(home))));
-    let is_woken = Arc::new(IsWoken(AtomicBool::new(false), crate::place()));
+    let is_woken = Arc::new(IsWoken(AtomicBool::new(false), crate::executor_id()));
     let waker = Waker::from(Arc::clone(&is_woken));
     let (ready, future) = (ReadyTasks::new(&doorbell), pin!(future));
     let mut future = pin!(ready.track(future));
@@ -81,7 +85,7 @@ pub(crate) fn run<F: Future>(future: F) -> F::Output {
         }
         while !is_woken.0.swap(false, Ordering::Acquire) {
             assert!(ready.is_empty(), "a ready task is scheduled");
-            await_ring(&doorbell);
+            wait_for_doorbell(&doorbell);
             doorbell.wake_posted(&mut Vec::new());
         }
     }

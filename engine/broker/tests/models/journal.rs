@@ -93,27 +93,34 @@ impl Scenario {
     /// Lets two shards produce batches of the given lengths, and checks that recovery finds exactly
     /// the acknowledged frames. Returns the number of logs that must write their frames themselves.
     pub(crate) fn race(&self, [first, second]: [&'static [usize]; 2]) -> usize {
-        let (own, other) = (self.shard(), self.shard());
-        let logs = [own.log.clone(), other.log.clone()];
+        let (local, other) = (self.shard(), self.shard());
+        let logs = [local.log.clone(), other.log.clone()];
         let other = spawn(move || run(other.produce(second)));
-        run(own.produce(first));
+        run(local.produce(first));
         other.join().unwrap();
-        assert!(own.journal.core.queue().is_empty(), "a write is left");
+        assert!(local.journal.core.queue().is_empty(), "a write is left");
         let opened = poll_until_ready(file::open(&self.storage, 0));
-        let found = opened.unwrap().unwrap().found;
-        assert!(!found.is_damaged);
-        let empty = found.writes.iter().filter(|it| it.runs.is_empty()).count();
+        let recovered = opened.unwrap().unwrap().recovered;
+        assert!(!recovered.is_damaged);
+        let empty = recovered
+            .writes
+            .iter()
+            .filter(|it| it.runs.is_empty())
+            .count();
         // Only reusing a chunk needs a write that records the tail.
-        assert!(empty <= usize::from(found.tail > 1), "a write has no runs");
+        assert!(
+            empty <= usize::from(recovered.tail > 1),
+            "a write has no runs"
+        );
         let file = self
             .storage
             .disk
             .content("data/journal/0".as_ref())
             .unwrap();
         for log in &logs {
-            let runs = found.writes.iter().flat_map(|write| &write.runs);
+            let runs = recovered.writes.iter().flat_map(|write| &write.runs);
             let runs: Vec<_> = runs.filter(|it| it.run.log == log.id).cloned().collect();
-            assert_eq!(runs, own.journal.core.queue().held.runs_of(log.id, 1));
+            assert_eq!(runs, local.journal.core.queue().pending.runs_of(log.id, 1));
             let frames = runs
                 .iter()
                 .map(|it| &file[it.frames.start as usize..][..it.len()]);

@@ -36,7 +36,7 @@ pub(crate) struct LogShared<D> {
     batches: RefCell<Vec<Vec<u8>>>,
     given: Cell<u64>,
     durable: Cell<u64>,
-    waits: Cell<bool>,
+    is_queued: Cell<bool>,
     is_notified: Cell<bool>,
     disk: PhantomData<D>,
 }
@@ -49,7 +49,7 @@ impl<D: Disk> Log<D> {
             batches: RefCell::default(),
             given: Cell::default(),
             durable: Cell::default(),
-            waits: Cell::default(),
+            is_queued: Cell::default(),
             is_notified: Cell::default(),
             disk: PhantomData,
         }))
@@ -81,8 +81,8 @@ impl<D: Disk> Log<D> {
         Rc::downgrade(&self.0)
     }
 
-    pub(crate) fn set_queued(&self, waits: bool) -> bool {
-        self.waits.replace(waits)
+    pub(crate) fn set_queued(&self, is_queued: bool) -> bool {
+        self.is_queued.replace(is_queued)
     }
 
     pub(crate) fn streams_writes(&self) -> bool {
@@ -118,7 +118,13 @@ impl<D: Disk> Log<D> {
         self.given.set(self.end());
     }
 
-    pub(crate) fn journaling(&self, run: &JournalRun, page: &D::Page, at: Range<usize>, _: usize) {
+    pub(crate) fn on_run_submitted(
+        &self,
+        run: &JournalRun,
+        page: &D::Page,
+        at: Range<usize>,
+        _: usize,
+    ) {
         let frames = self.frames(run.base.0..run.next.0);
         assert!(page.as_ref()[at] == frames, "readers get other frames");
     }

@@ -97,7 +97,7 @@ struct Shard;
 struct Published;
 type ExecutorId = loom::thread::ThreadId;
 
-fn place() -> ExecutorId {
+fn executor_id() -> ExecutorId {
     loom::thread::current().id()
 }
 

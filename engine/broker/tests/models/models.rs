@@ -17,7 +17,7 @@ use crate::change_list::{ChangeList, Inspected};
 use crate::commit::GroupCommit;
 use crate::countdown::Countdown;
 use crate::doorbell::Doorbell;
-use crate::home::{await_ring, run};
+use crate::home::{run, wait_for_doorbell};
 use crate::home_bytes::share;
 use crate::journal::Scenario;
 use crate::lent::Lender;
@@ -71,16 +71,16 @@ fn bell_publishes_each_of_two_writes() {
         Arc::new(Doorbell::new().unwrap()),
         Arc::new(AtomicUsize::new(0)),
     );
-    let (their_doorbell, their_value) = (Arc::clone(&doorbell), Arc::clone(&value));
+    let (remote_doorbell, remote_value) = (Arc::clone(&doorbell), Arc::clone(&value));
     spawn(move || {
         for next in 1..=2 {
-            their_value.store(next, Relaxed);
-            their_doorbell.ring();
+            remote_value.store(next, Relaxed);
+            remote_doorbell.ring();
         }
     });
-    await_ring(&doorbell);
+    wait_for_doorbell(&doorbell);
     while value.load(Relaxed) < 2 {
-        await_ring(&doorbell);
+        wait_for_doorbell(&doorbell);
     }
 }
 
@@ -100,7 +100,7 @@ async fn commit_one_write(commit: &GroupCommit, queued: &AtomicUsize) {
             Ok(turn) => {
                 for next in commit.progress().durable + 1..=queued.load(Relaxed) as u64 {
                     assert_eq!(commit.progress().durable + 1, next, "two writers");
-                    turn.completed(next);
+                    turn.mark_durable(next);
                 }
                 turn.end();
             }
@@ -114,12 +114,12 @@ async fn commit_one_write(commit: &GroupCommit, queued: &AtomicUsize) {
 
 fn journal_reports_a_writer_that_ends() {
     let commit = Arc::new(GroupCommit::default());
-    let (turn, theirs) = (commit.try_turn().unwrap(), Arc::clone(&commit));
+    let (turn, remote_commit) = (commit.try_turn().unwrap(), Arc::clone(&commit));
     spawn(move || {
-        assert!(run(across(theirs.turn())).is_none());
-        assert_eq!(theirs.progress().durable, 1);
+        assert!(run(across(remote_commit.turn())).is_none());
+        assert_eq!(remote_commit.progress().durable, 1);
     });
-    turn.completed(1);
+    turn.mark_durable(1);
 }
 
 fn journal_keeps_the_order_of_staged_runs() {
@@ -149,7 +149,7 @@ fn journal_places_no_staged_run_while_it_carries() {
     let mut scenario = Scenario::new();
     scenario.submits_first = true;
     scenario.fill(1).stuck();
-    scenario.fill(5).reached(Offset(1));
+    scenario.fill(5).mark_flushed(Offset(1));
     assert_eq!(scenario.race([&[64], &[18432]]), 0);
 }
 
@@ -177,7 +177,7 @@ fn delete(
         descriptors: 64,
         used_descriptors,
     };
-    let (theirs, mut has_reader) = (Arc::clone(backlogs), true);
+    let (shared_backlogs, mut has_reader) = (Arc::clone(backlogs), true);
     let file = DeletedFile {
         is_freed: false,
         on_close: Box::new(on_close),
@@ -187,7 +187,7 @@ fn delete(
             file.is_freed = !std::mem::take(&mut has_reader);
             (!file.is_freed).then_some(file)
         };
-        spawn(move || theirs.drain(device, free));
+        spawn(move || shared_backlogs.drain(device, free));
         true
     });
 }
@@ -203,17 +203,19 @@ fn backlog_loses_no_file_to_a_thread_that_ends() {
 /// The hung disk has used up its limits, and its files take the process above half of its descriptors.
 fn backlog_of_a_hung_disk_does_not_affect_another() {
     let (backlogs, disk) = (Arc::new(Backlogs::new()), Arc::new(Mutex::new(())));
-    let (hang, (closed, is_freed)) = (disk.lock(), mpsc::channel());
+    let (disk_guard, (closed, is_freed)) = (disk.lock(), mpsc::channel());
     for used in 31..33 {
         let disk = Arc::clone(&disk);
         delete(&backlogs, 0, used, move |_| drop(disk.lock()));
     }
     // The caller closes a file beyond the limits, without the lock.
-    let theirs = Arc::clone(&backlogs);
-    delete(&backlogs, 0, 0, move |_| assert_eq!(theirs.bytes(0), 2));
+    let shared_backlogs = Arc::clone(&backlogs);
+    delete(&backlogs, 0, 0, move |_| {
+        assert_eq!(shared_backlogs.bytes(0), 2)
+    });
     delete(&backlogs, 1, 34, move |it| closed.send(it).unwrap());
     assert!(is_freed.recv().unwrap());
-    drop(hang);
+    drop(disk_guard);
 }
 
 /// The second job must get a thread while the first blocks, even if both see the same idle thread.
@@ -310,19 +312,19 @@ fn mailbox_keeps_order_and_loses_no_wake_up() {
             }
         });
     }
-    let (mut seen, mut buffer) = (Vec::new(), Vec::new());
+    let (mut received, mut buffer) = (Vec::new(), Vec::new());
     run(across(poll_fn(|cx| {
         for waker in [Some(cx.waker()), None] {
             mailboxes[0].take(&mut buffer, waker);
-            seen.append(&mut buffer);
+            received.append(&mut buffer);
         }
-        match seen.len() {
+        match received.len() {
             ..4 => Poll::Pending,
             _ => Poll::Ready(()),
         }
     })));
-    seen.retain(|item| *item != 9);
-    assert_eq!((seen, mailboxes[0].queued()), (vec![1, 2, 3], 0));
+    received.retain(|item| *item != 9);
+    assert_eq!((received, mailboxes[0].queued()), (vec![1, 2, 3], 0));
 }
 
 /// Waits until the mailbox has items, and takes them.
@@ -356,15 +358,15 @@ fn mailbox_signals_items_of_another_mailbox() {
         }
     });
     let ([batches], [exchange]) = &*mailboxes;
-    let (mut seen, mut buffer) = (Vec::new(), Vec::new());
+    let (mut received, mut buffer) = (Vec::new(), Vec::new());
     run(async {
-        while seen.len() < 3 {
+        while received.len() < 3 {
             receive(exchange).await;
             batches.take(&mut buffer, None);
-            seen.append(&mut buffer);
+            received.append(&mut buffer);
         }
     });
-    assert_eq!(seen, [1, 2, 3]);
+    assert_eq!(received, [1, 2, 3]);
 }
 
 /// The request times out while two shards add their results.

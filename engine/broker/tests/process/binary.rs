@@ -81,8 +81,8 @@ fn a_second_broker_on_the_same_directory_reports_the_lock_holder() {
 #[test]
 fn a_port_in_use_is_reported_before_files_are_created() {
     let dir = tempfile::tempdir().unwrap();
-    let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
+    let occupied_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = occupied_socket.local_addr().unwrap().to_string();
     let command = Launcher::new(env!("CARGO_BIN_EXE_millrace"))
         .data_dir(dir.path())
         .args(["--http", "none", "--kafka", "none", "--quic", &address]);
@@ -146,9 +146,10 @@ fn sighup_reloads_dynamic_settings_and_reports_static_ones() {
         std::fs::write(path("cert.pem"), pair.cert.pem()).unwrap();
         std::fs::write(path(name), pair.signing_key.serialize_pem()).unwrap();
     };
-    let configure = |more: &str| {
+    let configure = |extra_settings: &str| {
         let (cert, key) = (path("cert.pem"), path("key.pem"));
-        let text = format!("tls.certificate.file = {cert:?}\ntls.key.file = {key:?}\n{more}");
+        let text =
+            format!("tls.certificate.file = {cert:?}\ntls.key.file = {key:?}\n{extra_settings}");
         std::fs::write(path("millrace.toml"), text).unwrap();
     };
     save_pair("key.pem");
@@ -163,15 +164,18 @@ fn sighup_reloads_dynamic_settings_and_reports_static_ones() {
     save_pair("key.pem");
     broker.signal(libc::SIGHUP);
     broker.wait_for_log("the certificates were reloaded");
-    let taken = broker.wait_for_log("reloaded; changed settings");
-    let left = broker.wait_for_log("only after a restart");
+    let applied_line = broker.wait_for_log("reloaded; changed settings");
+    let restart_line = broker.wait_for_log("only after a restart");
     for name in ["log.level", "num.partitions", "message.max.bytes"] {
         assert!(
-            taken.contains(name) && !left.contains(name),
-            "{taken}{left}"
+            applied_line.contains(name) && !restart_line.contains(name),
+            "{applied_line}{restart_line}"
         );
     }
-    assert!(left.ends_with(": shard.cache.bytes\n"), "{left}");
+    assert!(
+        restart_line.ends_with(": shard.cache.bytes\n"),
+        "{restart_line}"
+    );
     let mut kafka = Kafka::connect(broker.kafka());
     assert_eq!(kafka.topic("made-after-that").partitions.len(), 3);
     let topic = configs(&mut kafka, 2, "made-after-that");

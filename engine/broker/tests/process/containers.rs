@@ -93,8 +93,8 @@ fn a_directory_of_more_shards_opens_under_a_quota_and_a_limit() {
     assert_eq!(shards(&after), 1);
     let mut kafka = Kafka::connect(after.kafka());
     for partition in 0..6 {
-        let found = records(&kafka.fetch("t", partition, 0));
-        assert_eq!(found, [(0, "kept".to_owned())]);
+        let fetched = records(&kafka.fetch("t", partition, 0));
+        assert_eq!(fetched, [(0, "kept".to_owned())]);
     }
 }
 
@@ -117,8 +117,8 @@ fn many_producers_and_consumers_stay_within_the_limit() {
         for offset in 0..CLIENTS {
             let address = broker.kafka();
             scope.spawn(move || {
-                let found = Kafka::connect(address).fetch("t", 0, offset);
-                assert!(!found.records.is_empty());
+                let fetched = Kafka::connect(address).fetch("t", 0, offset);
+                assert!(!fetched.records.is_empty());
             });
         }
     });

@@ -35,7 +35,7 @@ fn metric(broker: &BrokerProcess, name: &str) -> u64 {
 }
 
 /// Writes kernel files that report `bytes` of 8 GiB as available.
-fn free(kernel: &Path, bytes: u64) {
+fn set_available_memory(kernel: &Path, bytes: u64) {
     let text = format!("MemTotal: 8388608 kB\nMemAvailable: {} kB\n", bytes / 1024);
     fs::create_dir_all(kernel.join("proc")).unwrap();
     // Replace the file atomically, because a partial file would report another value.
@@ -61,7 +61,7 @@ fn write_and_read(kafka: &mut Kafka, next: &mut u64) {
 fn readers_use_free_memory_and_release_it() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kernel) = (dir.path().join("data"), dir.path().join("kernel"));
-    free(&kernel, 2048 * MIB);
+    set_available_memory(&kernel, 2048 * MIB);
     let broker = start(&data, &kernel, &[]);
     let mut kafka = Kafka::connect(broker.kafka());
     kafka.topic("t");
@@ -77,7 +77,7 @@ fn readers_use_free_memory_and_release_it() {
         metric(&broker, "tail_bytes") > 60 * MIB
     });
     assert!(metric(&broker, "reader_memory_bytes") >= 28 * MIB);
-    free(&kernel, 0);
+    set_available_memory(&kernel, 0);
     eventually("it shrinks", || metric(&broker, "tail_bytes") <= 32 * MIB);
     eventually("all is given back", || {
         metric(&broker, "reader_memory_bytes") == 0
@@ -85,8 +85,8 @@ fn readers_use_free_memory_and_release_it() {
     assert!(metric(&broker, "reader_memory_returned_to_machine_bytes_total") >= 28 * MIB);
     let mut at = 0;
     while at < next {
-        let found = records(&kafka.fetch("t", 0, at as i64));
-        for (offset, text) in found {
+        let fetched = records(&kafka.fetch("t", 0, at as i64));
+        for (offset, text) in fetched {
             assert!(offset == at && text == value(at), "record {at}");
             at += 1;
         }
@@ -97,7 +97,7 @@ fn readers_use_free_memory_and_release_it() {
 fn an_explicit_size_ignores_free_memory() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kernel) = (dir.path().join("data"), dir.path().join("kernel"));
-    free(&kernel, 2048 * MIB);
+    set_available_memory(&kernel, 2048 * MIB);
     let settings = ["--shard-tail-bytes=4MiB", "--shard-cache-bytes=4MiB"];
     let broker = start(&data, &kernel, &settings);
     let mut kafka = Kafka::connect(broker.kafka());

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use millrace_kafka::ApiKey;
-use millrace_testkit::client::{Kafka, PRODUCE, batch, only, produce_request, records};
+use millrace_testkit::client::{Kafka, PRODUCE, batch, produce_request, records, single_result};
 use millrace_testkit::process::{BrokerProcess, Launcher};
 
 use crate::seccomp::reject_io_uring;
@@ -22,17 +22,17 @@ fn start(data_dir: &Path, has_io_uring: bool) -> BrokerProcess {
 
 #[test]
 fn acknowledged_records_survive_a_kill() {
-    keeps_what_was_acknowledged(&[true; 4]);
+    assert_acknowledged_records_survive(&[true; 4]);
 }
 
 #[test]
 fn acknowledged_records_survive_kills_across_runtimes() {
-    keeps_what_was_acknowledged(&[false, false, true, false]);
+    assert_acknowledged_records_survive(&[false, false, true, false]);
 }
 
 /// Repeatedly starts and kills a broker, with or without io_uring, and reads from the last
 /// instance.
-fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
+fn assert_acknowledged_records_survive(has_io_uring: &[bool; 4]) {
     let directory = tempfile::tempdir().unwrap();
     let mut acknowledged = Vec::new();
     let [incarnations @ .., last] = has_io_uring;
@@ -47,15 +47,15 @@ fn keeps_what_was_acknowledged(has_io_uring: &[bool; 4]) {
         }
         // Killed with requests in flight.
         for number in 0..20 {
-            let stored = only(kafka.receive(ApiKey::Produce, PRODUCE).1);
+            let stored = single_result(kafka.receive(ApiKey::Produce, PRODUCE).1);
             assert_eq!(stored.error_code, 0);
             let offset = u64::try_from(stored.base_offset).unwrap();
             acknowledged.push((offset, format!("{round} {number}")));
         }
     }
     let broker = start(directory.path(), *last);
-    let kept = records(&Kafka::connect(broker.kafka()).fetch("t", 0, 0));
+    let recovered = records(&Kafka::connect(broker.kafka()).fetch("t", 0, 0));
     for record in &acknowledged {
-        assert!(kept.contains(record), "{record:?} of {kept:?}");
+        assert!(recovered.contains(record), "{record:?} of {recovered:?}");
     }
 }

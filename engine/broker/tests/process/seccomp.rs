@@ -18,11 +18,11 @@ fn install() -> io::Result<()> {
         libc::SYS_io_uring_register,
     ];
     let reject = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
-    let equal = |call: libc::c_long, then| {
+    let equal = |call: libc::c_long, skip_if_true| {
         jump(
             libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
             call as u32,
-            then,
+            skip_if_true,
         )
     };
     let mut filter = [
@@ -55,11 +55,11 @@ fn install() -> io::Result<()> {
     }
 }
 
-/// Builds an instruction that skips `then` instructions if its condition is true.
-fn jump(code: u32, operand: u32, then: u8) -> libc::sock_filter {
+/// Builds an instruction that skips `skip_if_true` instructions if its condition is true.
+fn jump(code: u32, operand: u32, skip_if_true: u8) -> libc::sock_filter {
     libc::sock_filter {
         code: code as u16,
-        jt: then,
+        jt: skip_if_true,
         jf: 0,
         k: operand,
     }

@@ -67,11 +67,11 @@ fn a_ready_broker_has_its_topics_and_prints_kafka_lines_at_any_log_level() {
     assert!(log.contains("Transitioning from RECOVERY to RUNNING\n"));
     assert!(log.contains("Kafka Server started\n"));
     assert!(!broker.stdout().contains("http="));
-    let all = MetadataRequest {
+    let all_topics = MetadataRequest {
         topics: None,
         ..Default::default()
     };
-    let response = metadata(Kafka::connect(broker.kafka()).call(12, all));
+    let response = metadata(Kafka::connect(broker.kafka()).call(12, all_topics));
     assert_eq!(response.cluster_id.as_deref(), Some(CLUSTER_ID));
     let topics = response.topics.iter();
     let topics = topics.map(|it| (it.name.as_deref().unwrap(), it.partitions.len()));

@@ -52,7 +52,7 @@ pub(crate) fn broker() -> BrokerReport {
         }],
         lost_audit_events: Some(3),
         process: ProcessReport {
-            processor_time: Duration::from_millis(1_500),
+            cpu_time: Duration::from_millis(1_500),
             open_files: Some(17),
             open_files_limit: u64::MAX,
             usage: Some(Usage {

@@ -43,7 +43,7 @@ topics of a share consumer | engine/machines/groups/src/share/mod.rs | MAX_SHARE
 bytes of a share group's id | engine/machines/groups/src/share/mod.rs | MAX_SHARE_GROUP_ID_LEN
 bytes of a share consumer's | engine/machines/groups/src/share/mod.rs | MAX_SHARE_MEMBER_ID_LEN
 milliseconds that a share group's | engine/machines/groups/src/share/mod.rs | STATE_CHANGE_TIMEOUT_MS
-partitions named in a request for | engine/servers/kafka/src/groups/share_offsets.rs | MAX_NAMED_PARTITIONS
+partitions named in a request for | engine/servers/kafka/src/groups/share_offsets.rs | MAX_REQUESTED_PARTITIONS
 topics that a member names | engine/machines/groups/src/consumer/limits.rs | MAX_SUBSCRIBED_TOPICS
 bytes of a member id | engine/machines/groups/src/consumer/limits.rs | MAX_ID_LEN
 size of a subscription's | engine/machines/groups/src/consumer/limits.rs | MAX_REGEX_LEN
@@ -115,11 +115,11 @@ const SETTINGS: &[&str] = &[
 
 /// Evaluates the initializer of a constant.
 fn evaluate(text: &str) -> u64 {
-    let words: Vec<&str> = text.split_whitespace().collect();
-    match words[..] {
+    let tokens: Vec<&str> = text.split_whitespace().collect();
+    match tokens[..] {
         ["i16::MAX", "as", _] => 32_767,
         [count, "<<", bits] => evaluate(count) << evaluate(bits),
-        [one, "*", other] => evaluate(one) * evaluate(other),
+        [factor, "*", other] => evaluate(factor) * evaluate(other),
         _ => text
             .trim()
             .trim_start_matches("Duration::from_secs(")

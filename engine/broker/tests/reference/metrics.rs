@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use millrace_engine::metrics::{
-    Exposition, GroupProgress, GroupsInState, GroupsReport, HeldBackPartition, Report,
-    ShardMetrics, ShareLag, TransactionsReport,
+    BlockedPartition, Exposition, GroupProgress, GroupsInState, GroupsReport, Report, ShardMetrics,
+    ShareLag, TransactionsReport,
 };
 use millrace_model::{ErrorCode, ShardId};
 
@@ -63,13 +63,13 @@ fn scrape() -> String {
         omitted: 0,
     };
     let transactions = TransactionsReport {
-        held_back: vec![HeldBackPartition {
+        held_back: vec![BlockedPartition {
             topic: "orders".to_owned(),
             partition: 7,
             lag: 12,
         }],
         omitted: 0,
-        late: 1,
+        overdue: 1,
     };
     let report = Report {
         shards: &snapshots,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::metrics::{
-    BrokerReport, Counter, Exposition, Gauge, GroupProgress, GroupsInState, GroupsReport,
-    HeldBackPartition, Report, ShardMetrics, ShareLag, Stage, TransactionsReport,
+    BlockedPartition, BrokerReport, Counter, Exposition, Gauge, GroupProgress, GroupsInState,
+    GroupsReport, Report, ShardMetrics, ShareLag, Stage, TransactionsReport,
 };
 use millrace_model::{ErrorCode, ShardId, TopicId};
 
@@ -30,9 +30,9 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
     for line in body.lines() {
         if let Some(comment) = line.strip_prefix("# ") {
             let mut words = comment.splitn(3, ' ');
-            let (word, name) = (words.next().unwrap(), words.next().unwrap());
+            let (keyword, name) = (words.next().unwrap(), words.next().unwrap());
             let rest = words.next().unwrap_or_default().to_owned();
-            if word == "TYPE" {
+            if keyword == "TYPE" {
                 assert!(
                     !families.contains_key(name),
                     "{name} is one family in one place"
@@ -42,7 +42,7 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
             assert_eq!(current, name, "metadata of a family stand together");
             let family = families.entry(current.clone()).or_default();
             assert!(family.samples.is_empty(), "metadata come before samples");
-            match word {
+            match keyword {
                 "TYPE" => family.kind = rest,
                 "UNIT" => family.unit = rest,
                 "HELP" => family.help = rest,
@@ -68,9 +68,9 @@ fn sample(line: &str) -> (String, Labels, f64) {
         assert!(!value.contains(['"', '\\', '\n']));
         (name.to_owned(), value.to_owned())
     };
-    let all: Vec<_> = labels.split(',').map(label).collect();
-    let unique: Labels = all.iter().cloned().collect();
-    assert_eq!(unique.len(), all.len(), "labels are named once: {line}");
+    let pairs: Vec<_> = labels.split(',').map(label).collect();
+    let unique: Labels = pairs.iter().cloned().collect();
+    assert_eq!(unique.len(), pairs.len(), "labels are named once: {line}");
     (name.to_owned(), unique, value.parse().unwrap())
 }
 
@@ -123,13 +123,13 @@ fn example_in(format: Exposition) -> String {
         omitted: 0,
     };
     let transactions = TransactionsReport {
-        held_back: vec![HeldBackPartition {
+        held_back: vec![BlockedPartition {
             topic: "orders".to_owned(),
             partition: 7,
             lag: 12,
         }],
         omitted: 0,
-        late: 1,
+        overdue: 1,
     };
     let report = Report {
         shards: &snapshots,
@@ -199,7 +199,7 @@ fn the_text_follows_the_specification() {
 #[test]
 fn values_are_labelled_with_their_shard() {
     let families = parse(&example());
-    let of = |family: &str, shard: &str| {
+    let value_of = |family: &str, shard: &str| {
         let samples = &families[family].samples;
         samples
             .iter()
@@ -207,9 +207,9 @@ fn values_are_labelled_with_their_shard() {
             .unwrap()
             .2
     };
-    assert_eq!(of("millrace_produced_bytes", "0"), 123.0);
-    assert_eq!(of("millrace_produced_bytes", "1"), 7.0);
-    assert_eq!(of("millrace_open_files", "1"), 9.0);
+    assert_eq!(value_of("millrace_produced_bytes", "0"), 123.0);
+    assert_eq!(value_of("millrace_produced_bytes", "1"), 7.0);
+    assert_eq!(value_of("millrace_open_files", "1"), 9.0);
     let errors = &families["millrace_append_errors"].samples;
     assert_eq!(errors.len(), 1);
     assert_eq!(errors[0].1["error"], "CORRUPT_MESSAGE");
@@ -233,7 +233,7 @@ fn histograms_are_cumulative_and_end_in_their_count() {
             .collect()
     };
     let buckets = device("_bucket");
-    let below = |le: &str| {
+    let bucket_count = |le: &str| {
         buckets
             .iter()
             .find(|(labels, _)| labels["le"] == le)
@@ -241,11 +241,20 @@ fn histograms_are_cumulative_and_end_in_their_count() {
             .1
     };
     assert_eq!(
-        [below("0.000001"), below("0.000002"), below("0.0001")],
+        [
+            bucket_count("0.000001"),
+            bucket_count("0.000002"),
+            bucket_count("0.0001")
+        ],
         [1.0, 2.0, 4.0]
     );
     assert_eq!(
-        [below("1.0"), below("2.0"), below("10.0"), below("+Inf")],
+        [
+            bucket_count("1.0"),
+            bucket_count("2.0"),
+            bucket_count("10.0"),
+            bucket_count("+Inf")
+        ],
         [4.0, 5.0, 5.0, 6.0]
     );
     let bounds: Vec<f64> = buckets
@@ -260,7 +269,7 @@ fn histograms_are_cumulative_and_end_in_their_count() {
 #[test]
 fn broker_wide_metrics_appear_once() {
     let families = parse(&example());
-    let only = |family: &str| {
+    let single_sample = |family: &str| {
         let samples = &families[family].samples;
         assert_eq!(samples.len(), 1, "{family}");
         samples[0].2
@@ -281,7 +290,7 @@ fn broker_wide_metrics_appear_once() {
         ("process_open_fds", 17.0),
         ("process_start_time_seconds", 1_766_292_000.25),
     ] {
-        assert_eq!(only(family), value, "{family}");
+        assert_eq!(single_sample(family), value, "{family}");
     }
 }
 
@@ -309,7 +318,7 @@ fn unknown_values_are_omitted() {
 #[test]
 fn the_older_format_omits_open_metrics_extensions() {
     let text = example_in(Exposition::Prometheus);
-    let (mut types, mut helped) = (BTreeMap::new(), BTreeSet::new());
+    let (mut types, mut with_help) = (BTreeMap::new(), BTreeSet::new());
     let mut samples = BTreeSet::new();
     for line in text.lines() {
         let words: Vec<&str> = line.splitn(4, ' ').collect();
@@ -319,7 +328,10 @@ fn the_older_format_omits_open_metrics_extensions() {
                 assert!(types.insert(name.to_owned(), kind).is_none(), "{line}");
             }
             ["#", "HELP", name, help] => {
-                assert!(!help.is_empty() && helped.insert(name.to_owned()), "{line}");
+                assert!(
+                    !help.is_empty() && with_help.insert(name.to_owned()),
+                    "{line}"
+                );
             }
             ["#", ..] => panic!("only TYPE and HELP are known: {line}"),
             _ => {
@@ -339,7 +351,7 @@ fn the_older_format_omits_open_metrics_extensions() {
             }
         }
     }
-    assert!(types.keys().all(|name| helped.contains(name)));
+    assert!(types.keys().all(|name| with_help.contains(name)));
     // Both formats have the same samples.
     let families = parse(&example());
     let newer = families.into_values().flat_map(|family| family.samples);

@@ -40,7 +40,7 @@ fn the_settings_page_is_current() {
     page += "Kafka's remaining broker settings have no effect, or are refused if they ask for protection.\n\n";
     page += &header(&["Setting", "Default", "Description"]);
     let mut others: Vec<_> = catalogue::brokers()
-        .filter(|setting| setting.without_effect().is_none())
+        .filter(|setting| setting.no_effect_reason().is_none())
         .filter(|setting| KEYS.iter().all(|key| key.name != setting.row.name))
         .collect();
     others.sort_by_key(|setting| setting.row.name);

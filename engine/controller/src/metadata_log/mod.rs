@@ -79,7 +79,7 @@ pub trait MetadataLog: 'static {
 }
 
 /// Advice for an operator whose metadata directory is damaged.
-pub(super) const REPAIR: &str = "restore it from a copy, or move the folder `metadata` aside: a member of a \
+pub(super) const REPAIR_ADVICE: &str = "restore it from a copy, or move the folder `metadata` aside: a member of a \
                                  cluster then copies it from the quorum, and `millctl cluster recover` \
                                  recovers the topics of a standalone broker";
 
@@ -90,10 +90,10 @@ pub enum MetadataLogError {
     #[error("no space is left in the metadata directory")]
     Full,
     /// The stored data is inconsistent or corrupt.
-    #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR)]
+    #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR_ADVICE)]
     Damaged(String),
     /// A record is malformed or was written by a later version.
-    #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR)]
+    #[error("the metadata directory is damaged: {0}; {advice}", advice = REPAIR_ADVICE)]
     Record(#[from] WireError),
     /// An I/O error.
     #[error(transparent)]
@@ -141,8 +141,8 @@ pub struct DiskMetadataLog<D: Disk> {
     snapshot: SealedFile<D>,
     builder: BatchBuilder,
     /// The records currently in the builder.
-    gathered: Vec<Record>,
-    gathered_bytes: usize,
+    buffered: Vec<Record>,
+    buffered_bytes: usize,
     /// The hard state as of the last durable record.
     hard: HardState,
     /// The log offset of each entry after the snapshot, in index order.
@@ -176,8 +176,8 @@ impl<D: Disk> DiskMetadataLog<D> {
             log,
             snapshot,
             builder: BatchBuilder::new(),
-            gathered: Vec::new(),
-            gathered_bytes: 0,
+            buffered: Vec::new(),
+            buffered_bytes: 0,
             hard: HardState::default(),
             entry_offsets: VecDeque::new(),
             now,
@@ -194,16 +194,22 @@ impl<D: Disk> DiskMetadataLog<D> {
         Ok((metadata_log, recovered))
     }
 
-    /// Replays the records from offset `next` into `into`.
-    async fn replay(&mut self, next: Offset, into: &mut Recovered) -> Result<(), MetadataLogError> {
+    /// Replays the records from offset `next` into `recovered`.
+    async fn replay(
+        &mut self,
+        next: Offset,
+        recovered: &mut Recovered,
+    ) -> Result<(), MetadataLogError> {
         for (offset, value) in records::read(&self.log, next).await? {
             match Record::from_bytes(&value.into())? {
-                Record::HardState(hard) => into.hard_state = hard,
+                Record::HardState(hard) => recovered.hard_state = hard,
                 Record::Entry(entry) => {
-                    let known = |known: &_| known_below(known, entry.index);
-                    into.entries.truncate(into.entries.partition_point(known));
-                    self.place(entry.index, offset);
-                    into.entries.push(entry);
+                    let precedes_entry = |precedes_entry: &_| is_below(precedes_entry, entry.index);
+                    recovered
+                        .entries
+                        .truncate(recovered.entries.partition_point(precedes_entry));
+                    self.record_offset(entry.index, offset);
+                    recovered.entries.push(entry);
                 }
             }
         }
@@ -211,30 +217,30 @@ impl<D: Disk> DiskMetadataLog<D> {
     }
 
     /// Records an entry's offset, replacing the entries from its index on.
-    fn place(&mut self, index: Index, offset: Offset) {
-        let kept = self.entry_offsets.partition_point(|(at, _)| *at < index);
-        self.entry_offsets.truncate(kept);
+    fn record_offset(&mut self, index: Index, offset: Offset) {
+        let retained_len = self.entry_offsets.partition_point(|(at, _)| *at < index);
+        self.entry_offsets.truncate(retained_len);
         self.entry_offsets.push_back((index, offset));
     }
 
     async fn add(&mut self, record: Record) -> Result<(), MetadataLogError> {
         let value = record.to_bytes();
-        if self.gathered_bytes > 0 && self.gathered_bytes + value.len() > FRAME_BYTES {
+        if self.buffered_bytes > 0 && self.buffered_bytes + value.len() > FRAME_BYTES {
             self.flush().await?;
         }
         self.builder
             .append(None, Some(&value), [], (self.now)())
             .expect("the command size limit is far below the frame size limit");
-        self.gathered_bytes += value.len();
-        self.gathered.push(record);
+        self.buffered_bytes += value.len();
+        self.buffered.push(record);
         Ok(())
     }
 
     /// Appends the buffered records and waits until they are durable.
     async fn flush(&mut self) -> Result<(), MetadataLogError> {
-        let gathered = std::mem::take(&mut self.gathered);
-        self.gathered_bytes = 0;
-        if gathered.is_empty() {
+        let buffered = std::mem::take(&mut self.buffered);
+        self.buffered_bytes = 0;
+        if buffered.is_empty() {
             return Ok(());
         }
         let mut frame = BytesMut::new();
@@ -248,10 +254,10 @@ impl<D: Disk> DiskMetadataLog<D> {
         };
         self.write_until(appended.next_offset).await?;
         let mut offset = appended.base_offset;
-        for record in gathered {
+        for record in buffered {
             match record {
                 Record::HardState(hard) => self.hard = hard,
-                Record::Entry(entry) => self.place(entry.index, offset),
+                Record::Entry(entry) => self.record_offset(entry.index, offset),
             }
             offset = offset.plus(1);
         }
@@ -261,10 +267,10 @@ impl<D: Disk> DiskMetadataLog<D> {
     /// Writes until everything below `end` is durable.
     async fn write_until(&self, end: Offset) -> Result<(), MetadataLogError> {
         while self.log.durable_end() < end {
-            match self.log.latched() {
+            match self.log.latch_reason() {
                 Some(Latch::Full) => return Err(MetadataLogError::Full),
                 Some(latch) => return Err(MetadataLogError::Latched(latch)),
-                None if self.log.wants_writer() => self.log.write_pending().await,
+                None if self.log.needs_writer() => self.log.write_pending().await,
                 None => self.log.changed().await,
             }
         }
@@ -274,11 +280,11 @@ impl<D: Disk> DiskMetadataLog<D> {
     async fn save(&mut self, write: &SnapshotWrite) -> Result<(), MetadataLogError> {
         let index = write.snapshot.meta.index;
         let end = self.log.durable_end();
-        let behind = self.entry_offsets.partition_point(|(at, _)| *at <= index);
+        let covered_len = self.entry_offsets.partition_point(|(at, _)| *at <= index);
         let next = match write.tail {
             LogTail::Keep => self
                 .entry_offsets
-                .get(behind)
+                .get(covered_len)
                 .map_or(end, |(_, offset)| *offset),
             LogTail::Discard => end,
         };
@@ -288,7 +294,7 @@ impl<D: Disk> DiskMetadataLog<D> {
         };
         self.snapshot.save(next, &stored.to_bytes()).await?;
         match write.tail {
-            LogTail::Keep => drop(self.entry_offsets.drain(..behind)),
+            LogTail::Keep => drop(self.entry_offsets.drain(..covered_len)),
             LogTail::Discard => self.entry_offsets.clear(),
         }
         match self.log.set_log_start(next).await {
@@ -320,8 +326,8 @@ impl<D: Disk> MetadataLog for DiskMetadataLog<D> {
     }
 }
 
-fn known_below(known: &millrace_replication::quorum::Entry, index: Index) -> bool {
-    known.index < index
+fn is_below(entry: &millrace_replication::quorum::Entry, index: Index) -> bool {
+    entry.index < index
 }
 
 /// Opens a metadata log. Fails if the log is damaged.

@@ -34,17 +34,17 @@ pub(crate) async fn read<D: Disk>(
                 "no record can be read at offset {at}"
             )));
         };
-        let reached = last.next;
+        let end_offset = last.next;
         for run in &runs {
-            frames(run.as_bytes(), next, &mut records)?;
+            decode_frames(run.as_bytes(), next, &mut records)?;
         }
-        at = reached;
+        at = end_offset;
     }
     Ok(records)
 }
 
 /// Appends the records in `bytes` whose offset is at least `next` to `out`.
-fn frames(
+fn decode_frames(
     mut bytes: &[u8],
     next: Offset,
     out: &mut Vec<(Offset, Vec<u8>)>,

@@ -83,7 +83,7 @@ impl<D: Disk> SealedFile<D> {
         };
         let len = file.len().await?;
         if len > MAX_FILE_LEN || len % BLOCK_LEN as u64 != 0 {
-            return Err(damaged(&format!("it has {len} bytes")));
+            return Err(corruption_error(&format!("it has {len} bytes")));
         }
         let len = usize::try_from(len).expect("MAX_FILE_LEN fits in memory");
         let page = file.read_at(0, len).await?;
@@ -107,15 +107,15 @@ fn encode(magic: [u8; 4], next: Offset, state: &[u8]) -> Vec<u8> {
 fn decode(magic: [u8; 4], bytes: &[u8]) -> Result<Sealed, MetadataLogError> {
     let (header, rest) = bytes
         .split_at_checked(HEADER_LEN)
-        .ok_or_else(|| damaged("it is too short"))?;
+        .ok_or_else(|| corruption_error("it is too short"))?;
     let field = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("8 bytes"));
     let len = usize::try_from(field(8))
         .ok()
         .filter(|len| *len <= rest.len());
-    let len = len.ok_or_else(|| damaged("it is shorter than its declared length"))?;
+    let len = len.ok_or_else(|| corruption_error("it is shorter than its declared length"))?;
     let checksum = crc32c::crc32c(&bytes[8..HEADER_LEN + len]);
     if header[0..4] != magic || header[4..8] != checksum.to_le_bytes() {
-        return Err(damaged("its checksum does not match"));
+        return Err(corruption_error("its checksum does not match"));
     }
     Ok(Sealed {
         next: Offset(field(16)),
@@ -123,8 +123,8 @@ fn decode(magic: [u8; 4], bytes: &[u8]) -> Result<Sealed, MetadataLogError> {
     })
 }
 
-fn damaged(what: &str) -> MetadataLogError {
-    MetadataLogError::Damaged(format!("the file {NAME}: {what}"))
+fn corruption_error(reason: &str) -> MetadataLogError {
+    MetadataLogError::Damaged(format!("the file {NAME}: {reason}"))
 }
 
 #[cfg(test)]

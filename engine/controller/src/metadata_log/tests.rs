@@ -24,7 +24,7 @@ fn directory() -> PathBuf {
 }
 
 /// A clock that advances, so that a full disk is probed again.
-pub(crate) fn passing() -> Timestamp {
+pub(crate) fn advancing_clock() -> Timestamp {
     thread_local! {
         static NOW: Cell<i64> = const { Cell::new(1_700_000_000_000) };
     }
@@ -35,7 +35,7 @@ async fn open(
     disk: MemoryDisk,
     incarnation: u32,
 ) -> (DiskMetadataLog<MemoryDisk>, RecoveredMetadata) {
-    DiskMetadataLog::open(disk, directory(), LeaderEpoch(incarnation), passing)
+    DiskMetadataLog::open(disk, directory(), LeaderEpoch(incarnation), advancing_clock)
         .await
         .unwrap()
 }
@@ -53,7 +53,7 @@ fn entry(index: u64, term: u64, text: &str) -> Entry {
 struct Model(Recovered);
 
 impl Model {
-    fn seen(mut recovered: Recovered) -> Self {
+    fn from_recovered(mut recovered: Recovered) -> Self {
         let covered = recovered.snapshot.meta.index;
         recovered.entries.retain(|entry| entry.index > covered);
         Self(recovered)
@@ -65,7 +65,7 @@ impl Model {
     }
 
     /// Returns the states that a crash during this write may leave. The last is the complete write.
-    fn steps(&self, write: &Write) -> Vec<Self> {
+    fn crash_states(&self, write: &Write) -> Vec<Self> {
         let mut steps = vec![self.clone()];
         let mut state = self.clone();
         if let Some(hard) = write.hard_state {
@@ -77,7 +77,7 @@ impl Model {
                 state.0.entries.clear();
             }
             state.0.snapshot = snapshot.clone();
-            state = Self::seen(state.0);
+            state = Self::from_recovered(state.0);
             steps.push(state.clone());
         }
         for entry in &write.entries {
@@ -137,48 +137,48 @@ fn random_write(model: &Model, random: &mut fastrand::Rng) -> Write {
 /// The permitted states after a crash.
 type PermittedStates = Rc<RefCell<Vec<Model>>>;
 
-async fn live(
+async fn run_incarnation(
     disk: MemoryDisk,
     incarnation: u32,
-    possible: PermittedStates,
+    permitted: PermittedStates,
     mut random: fastrand::Rng,
 ) {
     let (mut metadata_log, recovered) = open(disk, incarnation).await;
-    let mut found = Model::seen(recovered);
+    let mut actual = Model::from_recovered(recovered);
     assert!(
-        possible.borrow().contains(&found),
-        "found {found:?}, possible {:?}",
-        possible.borrow()
+        permitted.borrow().contains(&actual),
+        "found {actual:?}, possible {:?}",
+        permitted.borrow()
     );
-    *possible.borrow_mut() = vec![found.clone()];
+    *permitted.borrow_mut() = vec![actual.clone()];
     for _ in 0..WRITES {
         let mut writes = Vec::new();
         for _ in 0..random.usize(1..4) {
-            let write = random_write(&found, &mut random);
-            let steps = found.steps(&write);
-            found = steps.last().unwrap().clone();
-            possible.borrow_mut().extend(steps);
+            let write = random_write(&actual, &mut random);
+            let steps = actual.crash_states(&write);
+            actual = steps.last().unwrap().clone();
+            permitted.borrow_mut().extend(steps);
             writes.push(write);
         }
         metadata_log.persist(&writes).await.unwrap();
-        *possible.borrow_mut() = vec![found.clone()];
+        *permitted.borrow_mut() = vec![actual.clone()];
     }
 }
 
 #[test]
-fn a_crash_at_any_moment_leaves_the_first_parts_of_a_write() {
+fn a_crash_at_any_point_leaves_a_prefix_of_a_write() {
     let mut crashes = 0;
     for seed in 0..HISTORIES {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut disk = MemoryDisk::new(seed);
-        let possible: PermittedStates = Rc::new(RefCell::new(vec![Model::default()]));
+        let permitted: PermittedStates = Rc::new(RefCell::new(vec![Model::default()]));
         for incarnation in 1..=INCARNATIONS {
             disk.crash_after(random.u64(1..250));
             let tasks = LocalTasks::new(random.u64(..));
-            let incarnation = live(
+            let incarnation = run_incarnation(
                 disk.clone(),
                 incarnation,
-                Rc::clone(&possible),
+                Rc::clone(&permitted),
                 random.fork(),
             );
             // An error means that the injected crash occurred.
@@ -207,7 +207,7 @@ fn a_write_can_be_retried_after_a_full_disk() {
         snapshot: None,
         entries: vec![entry(1, 3, &"y".repeat(20_000))],
     };
-    let again = write.clone();
+    let write_copy = write.clone();
     let persisted = async move {
         let (mut metadata_log, _) = open(full.clone(), 1).await;
         full.set_capacity(Some(full.allocated()));
@@ -221,11 +221,11 @@ fn a_write_can_be_retried_after_a_full_disk() {
     };
     tasks.block_on(persisted).unwrap();
     tasks.kill_all();
-    let found = tasks
+    let recovered = tasks
         .block_on(async move { open(disk, 2).await.1 })
         .unwrap();
-    assert_eq!(found.hard_state.term, Term(3));
-    assert_eq!(found.entries, again.entries);
+    assert_eq!(recovered.hard_state.term, Term(3));
+    assert_eq!(recovered.entries, write_copy.entries);
 }
 
 #[test]
@@ -256,7 +256,8 @@ fn a_damaged_or_truncated_snapshot_is_rejected() {
     disk.flip(&directory().join("snapshot"), 30, 3).unwrap();
     let rejected = tasks
         .block_on(async move {
-            let opened = DiskMetadataLog::open(disk, directory(), LeaderEpoch(2), passing).await;
+            let opened =
+                DiskMetadataLog::open(disk, directory(), LeaderEpoch(2), advancing_clock).await;
             opened.err().unwrap().to_string()
         })
         .unwrap();

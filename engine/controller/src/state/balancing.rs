@@ -43,5 +43,5 @@ pub(crate) enum Phase {
 pub(crate) enum LoadRequest {
     Peer(PeerReply),
     /// This controller's sample of this time.
-    Own(Timestamp),
+    Local(Timestamp),
 }

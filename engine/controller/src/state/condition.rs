@@ -56,9 +56,9 @@ impl fmt::Display for Outdated {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskProbe {
     /// The write has started.
-    Began,
+    Started,
     /// The write has finished after this duration.
-    Ended(Duration),
+    Finished(Duration),
 }
 
 /// Counts the broker's files that are out of disk space. Clones share the count.
@@ -163,8 +163,8 @@ impl Monitor {
 
     pub(crate) fn probed(&mut self, probe: DiskProbe) {
         match probe {
-            DiskProbe::Began => self.disk.probe_began(),
-            DiskProbe::Ended(time) => {
+            DiskProbe::Started => self.disk.probe_started(),
+            DiskProbe::Finished(time) => {
                 let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
                 self.disk.probe_ended(ms);
             }

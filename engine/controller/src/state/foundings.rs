@@ -6,8 +6,8 @@ use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::cluster::{Cluster, Command, FoundingClaim, FoundingId, MetadataSummary};
 use millrace_replication::quorum::{Entry, Index, Payload};
 
-use super::later;
-use super::replies::{Copies, CopiesReply};
+use super::add_ms;
+use super::replies::{Summaries, SummariesReply};
 
 /// Maximum time for which initial voters look for an existing cluster.
 const FOUNDERS_WAIT_MS: u64 = 1_000;
@@ -16,16 +16,16 @@ const FOUNDERS_WAIT_MS: u64 = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerMetadata {
     /// The broker has not responded.
-    Absent,
+    Unreachable,
     /// The broker's version does not support comparisons.
-    Earlier,
+    Unsupported,
     /// The summary that the broker reported.
-    Copy(MetadataSummary),
+    Summary(MetadataSummary),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerState {
-    pub(crate) known: PeerMetadata,
+    pub(crate) metadata: PeerMetadata,
     pub(crate) next_query_at: Timestamp,
     /// Whether it has been logged that the broker belongs to another cluster.
     pub(crate) is_logged: bool,
@@ -33,11 +33,11 @@ pub(crate) struct PeerState {
 
 /// A client's pending request to compare the metadata of all brokers.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct PendingComparison {
     /// IDs of the outstanding calls.
     pub(crate) open: BTreeSet<u64>,
-    pub(crate) copies: Copies,
-    pub(crate) reply: CopiesReply,
+    pub(crate) summaries: Summaries,
+    pub(crate) reply: SummariesReply,
 }
 
 /// Tracks the founding ID of this broker and those of its peers.
@@ -50,14 +50,14 @@ pub(crate) struct FoundingIds {
     /// Whether a snapshot contains the founding ID. After a restart, an entry that is only in the
     /// log is not known to be committed, and until it is, this node would accept messages from a
     /// foreign quorum.
-    pub(crate) is_kept: bool,
+    pub(crate) is_in_snapshot: bool,
     pub(crate) others: BTreeMap<BrokerId, PeerState>,
     pub(crate) calls: BTreeMap<u64, BrokerId>,
-    pub(crate) surveys: Vec<Survey>,
+    pub(crate) comparisons: Vec<PendingComparison>,
     /// Time of the next check for due comparisons.
     pub(crate) next_check_at: Timestamp,
     /// Time at which initial voters stop looking for an existing cluster.
-    pub(crate) found_at: Timestamp,
+    pub(crate) discovery_deadline: Timestamp,
 }
 
 impl FoundingIds {
@@ -67,12 +67,12 @@ impl FoundingIds {
         let mut new = Self {
             logged: committed.map(|founding_id| (cluster.applied(), founding_id)),
             committed,
-            is_kept: committed.is_some(),
+            is_in_snapshot: committed.is_some(),
             others: BTreeMap::new(),
             calls: BTreeMap::new(),
-            surveys: Vec::new(),
+            comparisons: Vec::new(),
             next_check_at: now,
-            found_at: later(now, FOUNDERS_WAIT_MS),
+            discovery_deadline: add_ms(now, FOUNDERS_WAIT_MS),
         };
         new.log(entries);
         new
@@ -88,8 +88,8 @@ impl FoundingIds {
             let Payload::Command(bytes) = &entry.payload else {
                 continue;
             };
-            let named = Command::from_bytes(bytes).ok();
-            if let Some(Some(founding_id)) = named.and_then(|it| it.named_founding()) {
+            let command = Command::from_bytes(bytes).ok();
+            if let Some(Some(founding_id)) = command.and_then(|it| it.assigned_founding_id()) {
                 self.logged = Some((entry.index, founding_id));
             }
         }
@@ -105,18 +105,18 @@ impl FoundingIds {
         }
     }
 
-    pub(crate) fn other(&mut self, broker: BrokerId, now: Timestamp) -> &mut PeerState {
+    pub(crate) fn peer_state(&mut self, broker: BrokerId, now: Timestamp) -> &mut PeerState {
         self.others.entry(broker).or_insert(PeerState {
-            known: PeerMetadata::Absent,
+            metadata: PeerMetadata::Unreachable,
             next_query_at: now,
             is_logged: false,
         })
     }
 
-    pub(crate) fn copy_of(&self, broker: BrokerId) -> Option<MetadataSummary> {
-        match self.others.get(&broker)?.known {
-            PeerMetadata::Copy(copy) => Some(copy),
-            PeerMetadata::Absent | PeerMetadata::Earlier => None,
+    pub(crate) fn peer_summary(&self, broker: BrokerId) -> Option<MetadataSummary> {
+        match self.others.get(&broker)?.metadata {
+            PeerMetadata::Summary(copy) => Some(copy),
+            PeerMetadata::Unreachable | PeerMetadata::Unsupported => None,
         }
     }
 }

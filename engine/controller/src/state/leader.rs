@@ -8,14 +8,14 @@ use millrace_replication::quorum::{Index, Term};
 pub(crate) struct LeaderState {
     pub(crate) term: Term,
     /// Whether all entries of earlier terms are applied.
-    pub(crate) ready: bool,
+    pub(crate) is_ready: bool,
     pub(crate) balance_at: Timestamp,
     /// Time of the next replica balance check.
     pub(crate) move_at: Timestamp,
     /// Time of the next check of the voters.
     pub(crate) voters_at: Timestamp,
     /// Time of the last lease check.
-    pub(crate) looked_at: Timestamp,
+    pub(crate) checked_at: Timestamp,
     /// Earliest time of the next search for handovers. `handed_over` is the applied index at which
     /// the last search found none.
     pub(crate) handover_at: Timestamp,
@@ -29,11 +29,11 @@ impl LeaderState {
     pub(crate) fn new(term: Term) -> Self {
         Self {
             term,
-            ready: false,
+            is_ready: false,
             balance_at: Timestamp(i64::MAX),
             move_at: Timestamp(i64::MAX),
             voters_at: Timestamp(i64::MAX),
-            looked_at: Timestamp(i64::MAX),
+            checked_at: Timestamp(i64::MAX),
             handover_at: Timestamp(i64::MIN),
             handed_over: Index::ZERO,
             founding: false,

@@ -8,7 +8,7 @@ use millrace_model::{BrokerId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DiscoveryQuery {
     /// A query for the broker's founding ID.
-    Founding { id: u64, of: BrokerId },
+    Founding { id: u64, peer: BrokerId },
     /// A query for the leader and the broker addresses.
     Brokers { id: u64 },
 }
@@ -19,7 +19,7 @@ pub(crate) struct LeaderDiscovery {
     /// The time since which no leader has been known.
     pub(crate) leaderless: Option<Timestamp>,
     /// A known leader that does not respond to calls, and the time of the first failure.
-    pub(crate) unreached: Option<(BrokerId, Timestamp)>,
+    pub(crate) unreachable: Option<(BrokerId, Timestamp)>,
     /// The leader according to another broker.
     pub(crate) reported_leader: Option<BrokerId>,
     /// Brokers that other brokers have reported.
@@ -27,22 +27,22 @@ pub(crate) struct LeaderDiscovery {
     /// The outstanding query.
     pub(crate) query: Option<DiscoveryQuery>,
     pub(crate) not_before: Timestamp,
-    pub(crate) turn: usize,
+    pub(crate) next_index: usize,
     /// The time since which peers have named this broker as the leader.
-    pub(crate) mistaken: Option<Timestamp>,
+    pub(crate) reported_as_leader_since: Option<Timestamp>,
 }
 
 impl LeaderDiscovery {
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
             leaderless: None,
-            unreached: None,
+            unreachable: None,
             reported_leader: None,
             peers: BTreeSet::new(),
             query: None,
             not_before: now,
-            turn: 0,
-            mistaken: None,
+            next_index: 0,
+            reported_as_leader_since: None,
         }
     }
 }

@@ -3,7 +3,7 @@
 use millrace_model::{BrokerEpoch, ErrorCode, Timestamp};
 use millrace_replication::cluster::DiskFault;
 
-use super::later;
+use super::add_ms;
 
 /// Shutdown timeout while the quorum has no leader. An election takes a fraction of this; when the
 /// whole cluster stops, the last brokers have no successor.
@@ -25,7 +25,7 @@ pub(crate) enum OwnProposal {
 pub(crate) struct Lifecycle {
     pub(crate) register_at: Timestamp,
     pub(crate) registering: bool,
-    pub(crate) beat_at: Timestamp,
+    pub(crate) heartbeat_at: Timestamp,
     /// Call ID of the outstanding heartbeat.
     pub(crate) beating: Option<u64>,
     pub(crate) stop: Option<Stop>,
@@ -46,7 +46,7 @@ pub(crate) struct Lifecycle {
 pub(crate) struct Stop {
     pub(crate) until: Timestamp,
     pub(crate) waiting: Vec<flume::Sender<()>>,
-    pub(crate) may: bool,
+    pub(crate) is_allowed: bool,
     /// The time since which the quorum has had no leader.
     pub(crate) leaderless: Option<Timestamp>,
 }
@@ -55,7 +55,7 @@ impl Stop {
     /// Returns the time at which the shutdown proceeds unconditionally.
     pub(crate) fn deadline(&self) -> Timestamp {
         match self.leaderless {
-            Some(since) => self.until.min(later(since, STOP_WITHOUT_LEADER_MS)),
+            Some(since) => self.until.min(add_ms(since, STOP_WITHOUT_LEADER_MS)),
             None => self.until,
         }
     }
@@ -66,7 +66,7 @@ impl Lifecycle {
         Self {
             register_at: now,
             registering: false,
-            beat_at: now,
+            heartbeat_at: now,
             beating: None,
             stop: None,
             unregistered: None,

@@ -19,6 +19,6 @@ pub(crate) mod replies;
 use millrace_model::Timestamp;
 
 /// Returns `now` plus `ms` milliseconds, saturating.
-pub(crate) fn later(now: Timestamp, ms: u64) -> Timestamp {
+pub(crate) fn add_ms(now: Timestamp, ms: u64) -> Timestamp {
     Timestamp(now.0.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX)))
 }

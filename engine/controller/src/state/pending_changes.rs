@@ -48,7 +48,7 @@ pub(crate) struct WithheldOutcome {
 pub(crate) struct PendingChanges {
     pub(crate) waiting: VecDeque<Pending>,
     pub(crate) proposed: BTreeMap<ProposalId, Pending>,
-    pub(crate) called: BTreeMap<u64, (BrokerId, Pending)>,
+    pub(crate) forwarded: BTreeMap<u64, (BrokerId, Pending)>,
     pub(crate) withheld: Vec<WithheldOutcome>,
     pub(crate) last_proposal: ProposalId,
     /// Commands that go to the quorum together, at the end of `advance_changes`.
@@ -64,10 +64,10 @@ impl PendingChanges {
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let waiting = self.waiting.iter().map(|it| match it.not_before {
             NOW => it.deadline,
-            later => later.min(it.deadline),
+            retry_at => retry_at.min(it.deadline),
         });
         let others = self.proposed.values();
-        let others = others.chain(self.called.values().map(|(_, it)| it));
+        let others = others.chain(self.forwarded.values().map(|(_, it)| it));
         let withheld_deadlines = self.withheld.iter().map(|it| it.deadline);
         waiting
             .chain(others.map(|it| it.deadline))
@@ -76,7 +76,7 @@ impl PendingChanges {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len() + self.proposed.len() + self.called.len() + self.withheld.len()
+        self.waiting.len() + self.proposed.len() + self.forwarded.len() + self.withheld.len()
     }
 }
 

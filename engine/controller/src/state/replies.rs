@@ -14,8 +14,8 @@ pub(crate) type PeerReply = flume::Sender<Result<Bytes, Rejection>>;
 pub(crate) type ReportReply = flume::Sender<Result<QuorumReport, Rejection>>;
 
 /// The metadata summaries returned to a client, starting with this broker's.
-pub(crate) type Copies = Vec<(BrokerId, Option<MetadataSummary>)>;
-pub(crate) type CopiesReply = flume::Sender<Result<Copies, Rejection>>;
+pub(crate) type Summaries = Vec<(BrokerId, Option<MetadataSummary>)>;
+pub(crate) type SummariesReply = flume::Sender<Result<Summaries, Rejection>>;
 
 /// Reply channels by call ID.
 pub(crate) type StatusRequests = BTreeMap<u64, ReportReply>;

@@ -6,11 +6,11 @@ use millrace_replication::cluster::{
     PatternType, Permission, ResourceType, ScramCredential, ScramMechanism,
 };
 
-use super::cluster::{image, request, started};
+use super::cluster::{image, request, start_cluster};
 use super::voters::propose;
 use super::world::World;
 
-const ONE: BrokerId = BrokerId(1);
+const BROKER_1: BrokerId = BrokerId(1);
 
 fn user(name: &str, exists: bool) -> ClusterRequest {
     let credential = ScramCredential {
@@ -40,18 +40,18 @@ fn acl(topic: &str, exists: bool) -> ClusterRequest {
     };
     let (remove, add) = match exists {
         true => (Vec::new(), vec![acl]),
-        false => (vec![AclFilter::exactly(&acl)], Vec::new()),
+        false => (vec![AclFilter::exact(&acl)], Vec::new()),
     };
     ClusterRequest::AlterAcls { remove, add }
 }
 
 /// Creates two items and deletes them through two brokers at once. One deletion must be rejected.
 fn after_two_deletions(seed: u64, change: fn(&str, bool) -> ClusterRequest) -> World {
-    let world = started(seed);
+    let world = start_cluster(seed);
     let level = ACCESS_CONTROL;
-    propose(&world, ONE, Command::SetFeatureLevel { level });
+    propose(&world, BROKER_1, Command::SetFeatureLevel { level });
     for name in ["a", "b"] {
-        request(&world, ONE, change(name, true)).unwrap();
+        request(&world, BROKER_1, change(name, true)).unwrap();
     }
     let delete = |at, name| {
         let (client, deletion) = (
@@ -60,11 +60,11 @@ fn after_two_deletions(seed: u64, change: fn(&str, bool) -> ClusterRequest) -> W
         );
         async move { client.request(deletion).await.err().map(|it| it.code) }
     };
-    let both = futures_lite::future::zip(delete(2, "a"), delete(3, "b"));
-    let mut codes = <[_; 2]>::from(world.run_to_completion(both));
+    let deletions = futures_lite::future::zip(delete(2, "a"), delete(3, "b"));
+    let mut codes = <[_; 2]>::from(world.run_to_completion(deletions));
     codes.sort_by_key(Option::is_some);
     assert_eq!(codes, [None, Some(ErrorCode::InvalidRequest)], "{seed}");
-    world.pass(1_000);
+    world.advance(1_000);
     world
 }
 
@@ -72,7 +72,7 @@ fn after_two_deletions(seed: u64, change: fn(&str, bool) -> ClusterRequest) -> W
 fn concurrent_deletions_leave_one_user() {
     for seed in 0..10 {
         let world = after_two_deletions(seed, user);
-        assert_eq!(image(&world, ONE).users().len(), 1);
+        assert_eq!(image(&world, BROKER_1).users().len(), 1);
     }
 }
 
@@ -80,6 +80,6 @@ fn concurrent_deletions_leave_one_user() {
 fn concurrent_deletions_leave_one_acl() {
     for seed in 0..10 {
         let world = after_two_deletions(seed, acl);
-        assert_eq!(image(&world, ONE).acls().count(), 1);
+        assert_eq!(image(&world, BROKER_1).acls().count(), 1);
     }
 }

@@ -5,13 +5,13 @@ use millrace_replication::cluster::{
     AlterPartition, Cluster, Command, CommandResult, InSyncMember, LeaderRecovery,
 };
 
-use super::cluster::{image, leader, request, started, until_all_serve};
+use super::cluster::{image, leader, request, start_cluster, wait_until_serving};
 use super::voters::{decommission, join, propose};
 use super::world::{World, create};
 
 const PARTITIONS: u32 = 60;
 
-fn held(cluster: &Cluster, broker: BrokerId) -> usize {
+fn replica_count(cluster: &Cluster, broker: BrokerId) -> usize {
     let logs = cluster.topics().flat_map(|topic| topic.logs());
     logs.filter(|(_, partition)| partition.replicas.contains(&broker))
         .count()
@@ -44,74 +44,78 @@ fn finish_copies(world: &World, at: BrokerId) {
 }
 
 #[test]
-fn a_broker_is_emptied_as_fast_as_its_replicas_are_copied() {
-    let mut world = started(1);
+fn a_broker_is_drained_as_fast_as_its_replicas_are_copied() {
+    let mut world = start_cluster(1);
     join(&mut world, 4, &[1]);
-    until_all_serve(&world);
+    wait_until_serving(&world);
     let (at, leaving) = (BrokerId(1), BrokerId(4));
     let created = request(&world, at, create("orders", 1, PARTITIONS, 3));
     assert_eq!(created, Ok(CommandResult::Done));
-    let share = held(&image(&world, at), leaving);
+    let share = replica_count(&image(&world, at), leaving);
     assert!(share >= 40, "{share} replicas are nothing to speak of");
     decommission(&world, at, leaving.0);
     let started_at = world.now();
-    while held(&image(&world, at), leaving) > 0 {
+    while replica_count(&image(&world, at), leaving) > 0 {
         let elapsed = world.now() - started_at;
         assert!(elapsed < 15_000, "{elapsed} ms");
-        world.pass(50);
+        world.advance(50);
         finish_copies(&world, at);
     }
 }
 
-const NEW: BrokerId = BrokerId(4);
+const NEW_BROKER: BrokerId = BrokerId(4);
 
 /// Returns a cluster with one topic, which a fourth broker has just joined.
-fn grown() -> World {
-    let mut world = started(1);
+fn expanded_cluster() -> World {
+    let mut world = start_cluster(1);
     request(&world, BrokerId(1), create("orders", 1, 24, 3)).unwrap();
-    join(&mut world, NEW.0, &[1]);
-    until_all_serve(&world);
+    join(&mut world, NEW_BROKER.0, &[1]);
+    wait_until_serving(&world);
     world
 }
 
 #[test]
 fn a_broker_with_late_reports_gets_no_replicas() {
-    let world = grown();
-    world.delay_reports(Some(NEW));
-    world.pass(30_000);
-    assert_eq!(held(&image(&world, NEW), NEW), 0);
+    let world = expanded_cluster();
+    world.delay_reports(Some(NEW_BROKER));
+    world.advance(30_000);
+    assert_eq!(replica_count(&image(&world, NEW_BROKER), NEW_BROKER), 0);
     world.delay_reports(None);
-    world.pass(30_000);
-    assert_eq!(held(&image(&world, NEW), NEW), 4, "four copies at a time");
+    world.advance(30_000);
+    assert_eq!(
+        replica_count(&image(&world, NEW_BROKER), NEW_BROKER),
+        4,
+        "four copies at a time"
+    );
 }
 
 #[test]
 fn a_broker_of_an_older_release_gets_replicas_only_by_decommissioning() {
-    let world = grown();
-    world.set_earlier(NEW, true);
-    world.pass(15_000);
-    assert_eq!(held(&image(&world, NEW), NEW), 0);
-    decommission(&world, NEW, 1 + leader(&world).0 % 3);
-    world.pass(15_000);
-    assert_eq!(held(&image(&world, NEW), NEW), 4);
+    let world = expanded_cluster();
+    world.set_legacy_version(NEW_BROKER, true);
+    world.advance(15_000);
+    assert_eq!(replica_count(&image(&world, NEW_BROKER), NEW_BROKER), 0);
+    decommission(&world, NEW_BROKER, 1 + leader(&world).0 % 3);
+    world.advance(15_000);
+    assert_eq!(replica_count(&image(&world, NEW_BROKER), NEW_BROKER), 4);
 }
 
 #[test]
 fn the_next_controller_completes_an_interrupted_plan() {
-    let mut world = grown();
-    world.pass(15_000);
-    assert_eq!(image(&world, NEW).moving(), 4);
+    let mut world = expanded_cluster();
+    world.advance(15_000);
+    assert_eq!(image(&world, NEW_BROKER).active_reassignments(), 4);
     let controller = leader(&world);
     world.kill(controller);
-    world.pass(3_000);
+    world.advance(3_000);
     world.start(controller);
-    until_all_serve(&world);
+    wait_until_serving(&world);
     for _ in 0..60 {
         finish_copies(&world, leader(&world));
-        world.pass(500);
+        world.advance(500);
     }
-    let cluster = image(&world, NEW);
-    assert!(held(&cluster, NEW) >= 16);
+    let cluster = image(&world, NEW_BROKER);
+    assert!(replica_count(&cluster, NEW_BROKER) >= 16);
     assert!(
         cluster
             .topics()

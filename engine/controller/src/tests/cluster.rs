@@ -10,20 +10,20 @@ use millrace_replication::quorum::RoleName;
 
 use super::world::{World, create};
 
-const COUNT: u32 = 3;
+const BROKER_COUNT: u32 = 3;
 
 fn brokers() -> impl Iterator<Item = BrokerId> {
-    (1..=COUNT).map(BrokerId)
+    (1..=BROKER_COUNT).map(BrokerId)
 }
 
-pub(super) fn started(seed: u64) -> World {
-    let mut world = World::new(seed, COUNT);
+pub(super) fn start_cluster(seed: u64) -> World {
+    let mut world = World::new(seed, BROKER_COUNT);
     brokers().for_each(|id| world.start(id));
-    until_all_serve(&world);
+    wait_until_serving(&world);
     world
 }
 
-pub(super) fn until_all_serve(world: &World) {
+pub(super) fn wait_until_serving(world: &World) {
     world.until(
         "every broker serves, and knows it of every other",
         |world| {
@@ -47,9 +47,9 @@ pub(super) fn leader(world: &World) -> BrokerId {
                 .unwrap(),
         )
     });
-    let leads =
+    let is_leader =
         |(_, status): &(BrokerId, crate::ControllerStatus)| status.quorum.role == RoleName::Leader;
-    let mut leaders: Vec<_> = statuses.filter(leads).collect();
+    let mut leaders: Vec<_> = statuses.filter(is_leader).collect();
     leaders.sort_by_key(|(_, status)| status.quorum.term);
     leaders.last().expect("somebody leads").0
 }
@@ -73,7 +73,7 @@ pub(super) fn image(world: &World, at: BrokerId) -> Cluster {
 }
 
 /// Waits until all brokers have the same state, and checks that their images saw every change.
-pub(super) fn until_all_agree(world: &World) {
+pub(super) fn wait_for_convergence(world: &World) {
     world.until("all states are the same", |world| {
         let mut states = world.nodes.keys().map(|id| image(world, *id));
         let first = states.next().unwrap();
@@ -89,7 +89,7 @@ pub(super) fn until_all_agree(world: &World) {
                     pair[1]
                         .changes
                         .iter()
-                        .any(|reported| same(reported, &change)),
+                        .any(|reported| covers(reported, &change)),
                     "{change:?} is not among {:?}",
                     pair[1].changes
                 );
@@ -99,7 +99,7 @@ pub(super) fn until_all_agree(world: &World) {
 }
 
 /// Returns whether one change notification covers the subject of the other.
-fn same(
+fn covers(
     reported: &millrace_replication::cluster::Changed,
     needed: &millrace_replication::cluster::Changed,
 ) -> bool {
@@ -126,40 +126,40 @@ pub(super) fn leaders(cluster: &Cluster) -> Vec<Option<BrokerId>> {
 #[test]
 fn a_leader_is_elected_and_every_broker_accepts_changes() {
     for seed in 0..10 {
-        let world = started(seed);
+        let world = start_cluster(seed);
         for (id, at) in (1..).zip(brokers()) {
             let name = format!("topic-{at}");
             assert_eq!(
                 request(&world, at, create(&name, id, 6, 3)),
                 Ok(CommandResult::Done)
             );
-            let found = image(&world, at);
+            let metadata = image(&world, at);
             assert!(
-                found.topic_named(&name).is_some(),
+                metadata.topic_by_name(&name).is_some(),
                 "answered when it is seen"
             );
-            let again = request(&world, at, create(&name, 90 + id, 6, 3));
-            assert_eq!(again, Err(ErrorCode::TopicAlreadyExists));
+            let duplicate = request(&world, at, create(&name, 90 + id, 6, 3));
+            assert_eq!(duplicate, Err(ErrorCode::TopicAlreadyExists));
         }
-        until_all_agree(&world);
+        wait_for_convergence(&world);
         let leaders = leaders(&image(&world, BrokerId(1)));
         for broker in brokers() {
-            let led = leaders.iter().filter(|it| **it == Some(broker)).count();
-            assert_eq!(led, 6, "leaders are spread: {leaders:?}");
+            let leader_count = leaders.iter().filter(|it| **it == Some(broker)).count();
+            assert_eq!(leader_count, 6, "leaders are spread: {leaders:?}");
         }
     }
 }
 
 #[test]
 fn the_leader_validates_changes_that_a_stale_image_would_reject() {
-    let world = started(1);
-    let leads = leader(&world);
-    let other = other_than(&world, leads);
+    let world = start_cluster(1);
+    let leader_id = leader(&world);
+    let other = other_than(&world, leader_id);
     // Responses reflect the leader's state, even if the receiving broker's image lags.
     for id in 1..=20 {
         let name = "orders".to_owned();
         assert_eq!(
-            request(&world, leads, create(&name, id, 1, 3)),
+            request(&world, leader_id, create(&name, id, 1, 3)),
             Ok(CommandResult::Done)
         );
         let deleted = request(&world, other, ClusterRequest::DeleteTopic { name });
@@ -169,10 +169,10 @@ fn the_leader_validates_changes_that_a_stale_image_would_reject() {
 
 #[test]
 fn catching_up_shows_the_current_topic_of_a_name() {
-    let world = started(1);
-    let leads = leader(&world);
-    let other = other_than(&world, leads);
-    let id_at = |broker| image(&world, broker).topic_named("orders").unwrap().id;
+    let world = start_cluster(1);
+    let leader_id = leader(&world);
+    let other = other_than(&world, leader_id);
+    let id_at = |broker| image(&world, broker).topic_by_name("orders").unwrap().id;
     let catch_up = || {
         let client = world.nodes[&other].client.clone();
         world.run_to_completion(async move { client.catch_up().await.map_err(|it| it.code) })
@@ -180,18 +180,18 @@ fn catching_up_shows_the_current_topic_of_a_name() {
     request(&world, other, create("orders", 1, 1, 1)).unwrap();
     world.cut(other);
     let name = "orders".to_owned();
-    request(&world, leads, ClusterRequest::DeleteTopic { name }).unwrap();
-    request(&world, leads, create("orders", 2, 1, 1)).unwrap();
+    request(&world, leader_id, ClusterRequest::DeleteTopic { name }).unwrap();
+    request(&world, leader_id, create("orders", 2, 1, 1)).unwrap();
     assert_eq!(catch_up(), Err(ErrorCode::RequestTimedOut));
-    assert_ne!(id_at(other), id_at(leads));
+    assert_ne!(id_at(other), id_at(leader_id));
     world.heal();
     assert_eq!(catch_up(), Ok(()));
-    assert_eq!(id_at(other), id_at(leads));
+    assert_eq!(id_at(other), id_at(leader_id));
 }
 
 #[test]
-fn a_repeated_creation_does_not_bring_back_a_deleted_topic() {
-    let world = started(1);
+fn a_repeated_creation_does_not_recreate_a_deleted_topic() {
+    let world = start_cluster(1);
     let first = leader(&world);
     let other = other_than(&world, first);
     let creation = |world: &_, id| request(world, other, create("orders", id, 1, 1));
@@ -207,13 +207,13 @@ fn a_repeated_creation_does_not_bring_back_a_deleted_topic() {
 #[test]
 fn a_dead_leader_is_replaced_and_fenced() {
     for seed in 0..20 {
-        let mut world = started(seed);
+        let mut world = start_cluster(seed);
         let dead = leader(&world);
         assert_eq!(
             request(&world, dead, create("orders", 1, 9, 3)),
             Ok(CommandResult::Done)
         );
-        until_all_agree(&world);
+        wait_for_convergence(&world);
         world.kill(dead);
         let started_at = world.now();
         let at = other_than(&world, dead);
@@ -232,21 +232,21 @@ fn a_dead_leader_is_replaced_and_fenced() {
         );
         assert!(leaders(&image(&world, at)).iter().all(Option::is_some));
         world.start(dead);
-        until_all_serve(&world);
-        until_all_agree(&world);
-        assert!(image(&world, dead).topic_named("more").is_some());
+        wait_until_serving(&world);
+        wait_for_convergence(&world);
+        assert!(image(&world, dead).topic_by_name("more").is_some());
     }
 }
 
-/// Returns the time until the partitions of a killed broker have new leaders. `leads` selects
+/// Returns the time until the partitions of a killed broker have new leaders. `kills_leader` selects
 /// whether it was the quorum leader.
-fn missed_for(seed: u64, leads: bool, reports_closed_ports: bool) -> i64 {
-    let mut world = started(seed);
+fn failover_time_ms(seed: u64, kills_leader: bool, reports_closed_ports: bool) -> i64 {
+    let mut world = start_cluster(seed);
     if reports_closed_ports {
         world.report_closed_ports();
     }
     let first = leader(&world);
-    let dead = if leads {
+    let dead = if kills_leader {
         first
     } else {
         other_than(&world, first)
@@ -256,7 +256,7 @@ fn missed_for(seed: u64, leads: bool, reports_closed_ports: bool) -> i64 {
         request(&world, at, create("orders", 1, 9, 3)),
         Ok(CommandResult::Done)
     );
-    until_all_agree(&world);
+    wait_for_convergence(&world);
     assert!(leaders(&image(&world, at)).contains(&Some(dead)));
     world.kill(dead);
     let started_at = world.now();
@@ -268,82 +268,88 @@ fn missed_for(seed: u64, leads: bool, reports_closed_ports: bool) -> i64 {
 
 #[test]
 fn a_broker_with_a_closed_port_is_fenced_immediately() {
-    for leads in [false, true] {
-        let mut silent: Vec<i64> = (0..20).map(|seed| missed_for(seed, leads, false)).collect();
-        let mut with_reports: Vec<i64> =
-            (0..20).map(|seed| missed_for(seed, leads, true)).collect();
+    for kills_leader in [false, true] {
+        let mut silent: Vec<i64> = (0..20)
+            .map(|seed| failover_time_ms(seed, kills_leader, false))
+            .collect();
+        let mut with_reports: Vec<i64> = (0..20)
+            .map(|seed| failover_time_ms(seed, kills_leader, true))
+            .collect();
         silent.sort_unstable();
         with_reports.sort_unstable();
         assert!(
             with_reports[10] * 3 < silent[10] && with_reports[10] < 300,
-            "virtual milliseconds, leads {leads}: told {with_reports:?}, silent {silent:?}"
+            "virtual milliseconds, leads {kills_leader}: told {with_reports:?}, silent {silent:?}"
         );
     }
 }
 
 #[test]
 fn a_broker_that_restarts_before_it_is_fenced_gets_a_new_epoch() {
-    let mut world = started(5);
+    let mut world = start_cluster(5);
     let victim = other_than(&world, leader(&world));
-    let former = world.nodes[&victim].image().broker_epoch;
+    let previous_epoch = world.nodes[&victim].image().broker_epoch;
     world.kill(victim);
     world.start(victim);
-    until_all_serve(&world);
+    wait_until_serving(&world);
     let broker_epoch = world.nodes[&victim].image().broker_epoch;
-    assert!(broker_epoch > former, "{broker_epoch:?} after {former:?}");
+    assert!(
+        broker_epoch > previous_epoch,
+        "{broker_epoch:?} after {previous_epoch:?}"
+    );
 }
 
 #[test]
 fn a_partitioned_leader_commits_nothing_and_catches_up_later() {
     for seed in 0..10 {
-        let world = started(seed);
-        let lonely = leader(&world);
-        world.cut(lonely);
-        let lost = request(&world, lonely, create("lost", 1, 1, 1));
+        let world = start_cluster(seed);
+        let isolated = leader(&world);
+        world.cut(isolated);
+        let lost = request(&world, isolated, create("lost", 1, 1, 1));
         assert_eq!(lost, Err(ErrorCode::RequestTimedOut));
-        let at = other_than(&world, lonely);
+        let at = other_than(&world, isolated);
         assert_eq!(
             request(&world, at, create("kept", 2, 3, 2)),
             Ok(CommandResult::Done)
         );
-        assert!(image(&world, lonely).topic_named("kept").is_none());
+        assert!(image(&world, isolated).topic_by_name("kept").is_none());
         world.heal();
-        until_all_serve(&world);
-        until_all_agree(&world);
-        assert!(image(&world, lonely).topic_named("kept").is_some());
-        assert!(image(&world, at).topic_named("lost").is_none());
+        wait_until_serving(&world);
+        wait_for_convergence(&world);
+        assert!(image(&world, isolated).topic_by_name("kept").is_some());
+        assert!(image(&world, at).topic_by_name("lost").is_none());
     }
 }
 
 #[test]
 fn a_change_outlives_the_leader_that_received_it() {
     for seed in 0..20 {
-        let mut world = started(seed);
-        let dies = leader(&world);
-        let at = other_than(&world, dies);
+        let mut world = start_cluster(seed);
+        let victim = leader(&world);
+        let at = other_than(&world, victim);
         let client = world.nodes[&at].client.clone();
-        let response = world.begin(async move { client.request(create("orders", 1, 3, 3)).await });
-        world.pass(i64::try_from(seed % 10).unwrap());
-        world.kill(dies);
+        let response = world.spawn(async move { client.request(create("orders", 1, 3, 3)).await });
+        world.advance(i64::try_from(seed % 10).unwrap());
+        world.kill(victim);
         world.until("an answer", |_| response.borrow().is_some());
         assert_eq!(
             response.take().unwrap(),
             Ok(CommandResult::Done),
             "seed {seed}"
         );
-        assert!(image(&world, at).topic_named("orders").is_some());
+        assert!(image(&world, at).topic_by_name("orders").is_some());
     }
 }
 
 #[test]
 fn a_lagging_broker_installs_a_snapshot_and_its_shards_miss_nothing() {
-    let mut world = started(2);
-    let late = other_than(&world, leader(&world));
-    request(&world, late, create("deleted", 1, 2, 3)).unwrap();
-    request(&world, late, create("grown", 2, 2, 3)).unwrap();
-    until_all_agree(&world);
-    world.cut(late);
-    let at = *world.nodes.keys().find(|it| **it != late).unwrap();
+    let mut world = start_cluster(2);
+    let lagging = other_than(&world, leader(&world));
+    request(&world, lagging, create("deleted", 1, 2, 3)).unwrap();
+    request(&world, lagging, create("grown", 2, 2, 3)).unwrap();
+    wait_for_convergence(&world);
+    world.cut(lagging);
+    let at = *world.nodes.keys().find(|it| **it != lagging).unwrap();
     let name = "deleted".to_owned();
     request(&world, at, ClusterRequest::DeleteTopic { name }).unwrap();
     request(&world, at, create("deleted", 3, 1, 2)).unwrap();
@@ -357,68 +363,71 @@ fn a_lagging_broker_installs_a_snapshot_and_its_shards_miss_nothing() {
         request(&world, at, create(&format!("t{id}"), id, 1, 2)).unwrap();
     }
     world.heal();
-    until_all_serve(&world);
-    until_all_agree(&world);
-    let images = world.nodes[&late].images.take();
-    let biggest = images.iter().map(|it| it.changes.len()).max();
+    wait_until_serving(&world);
+    wait_for_convergence(&world);
+    let images = world.nodes[&lagging].images.take();
+    let max_changes = images.iter().map(|it| it.changes.len()).max();
     assert!(
-        biggest > Some(50),
-        "one image brought most of it: {biggest:?}"
+        max_changes > Some(50),
+        "one image brought most of it: {max_changes:?}"
     );
-    world.kill(late);
-    world.start(late);
-    until_all_serve(&world);
-    assert_eq!(image(&world, late).topics().len(), 102);
+    world.kill(lagging);
+    world.start(lagging);
+    wait_until_serving(&world);
+    assert_eq!(image(&world, lagging).topics().len(), 102);
 }
 
 #[test]
 fn a_broker_leads_nothing_when_its_shutdown_is_approved() {
     for stops_leader in [true, false] {
-        let mut world = started(3);
-        let leads = leader(&world);
-        let stops = match stops_leader {
-            true => leads,
-            false => other_than(&world, leads),
+        let mut world = start_cluster(3);
+        let leader_id = leader(&world);
+        let stopping_broker = match stops_leader {
+            true => leader_id,
+            false => other_than(&world, leader_id),
         };
-        request(&world, stops, create("orders", 1, 9, 3)).unwrap();
-        until_all_agree(&world);
+        request(&world, stopping_broker, create("orders", 1, 9, 3)).unwrap();
+        wait_for_convergence(&world);
         let started_at = world.now();
-        world.stop(stops);
+        world.stop(stopping_broker);
         let elapsed = world.now() - started_at;
         assert!(elapsed < 500, "{elapsed} ms of virtual time");
-        let at = other_than(&world, stops);
+        let at = other_than(&world, stopping_broker);
         // The third broker learns of the commit with the next message.
-        world.pass(10);
-        assert!(!leaders(&image(&world, at)).contains(&Some(stops)));
+        world.advance(10);
+        assert!(!leaders(&image(&world, at)).contains(&Some(stopping_broker)));
         // The quorum must not have to wait for an election.
         let started_at = world.now();
         request(&world, at, create("more", 2, 3, 2)).unwrap();
         let elapsed = world.now() - started_at;
         assert!(elapsed < 300, "{elapsed} ms of virtual time");
-        world.start(stops);
-        until_all_serve(&world);
+        world.start(stopping_broker);
+        wait_until_serving(&world);
         let in_sync = sync_all(&world);
         assert!(in_sync > 0, "it joins the in-sync sets again");
         world.until("leaders move back", |world| {
             let cluster = image(world, at);
-            let orders = cluster.topic_named("orders").unwrap();
-            let back = orders.partitions.iter();
-            back.filter(|it| it.leader == Some(stops)).count() == 3
+            let orders = cluster.topic_by_name("orders").unwrap();
+            let partitions = orders.partitions.iter();
+            partitions
+                .filter(|it| it.leader == Some(stopping_broker))
+                .count()
+                == 3
         });
     }
 }
 
 #[test]
 fn an_added_broker_catches_up_and_serves() {
-    let mut world = started(6);
+    let mut world = start_cluster(6);
     request(&world, BrokerId(1), create("orders", 1, 3, 3)).unwrap();
     let added = BrokerId(4);
     world.add(added);
     world.start(added);
-    until_all_serve(&world);
+    wait_until_serving(&world);
     let response = request(&world, added, create("wide", 2, 4, 4));
     assert_eq!(response, Ok(CommandResult::Done));
-    until_all_agree(&world);
+    wait_for_convergence(&world);
     // The learner keeps replicating after its own restart and after the leader is killed.
     let dead = leader(&world);
     world.kill(dead);
@@ -427,8 +436,8 @@ fn an_added_broker_catches_up_and_serves() {
     let at = other_than(&world, dead);
     request(&world, at, create("more", 3, 1, 2)).unwrap();
     world.start(dead);
-    until_all_serve(&world);
-    until_all_agree(&world);
+    wait_until_serving(&world);
+    wait_for_convergence(&world);
     let client = world.nodes[&added].client.clone();
     let status = world
         .run_to_completion(async move { client.status().await })
@@ -438,19 +447,19 @@ fn an_added_broker_catches_up_and_serves() {
 
 #[test]
 fn a_learner_with_an_empty_disk_catches_up_again() {
-    let mut world = started(6);
+    let mut world = start_cluster(6);
     let added = BrokerId(4);
     world.add(added);
     world.start(added);
-    until_all_serve(&world);
+    wait_until_serving(&world);
     // The leader stays and remembers the learner's progress.
-    let led_by = leader(&world);
+    let leader_id = leader(&world);
     world.kill(added);
     world.add(added);
     world.start(added);
-    until_all_serve(&world);
-    until_all_agree(&world);
-    assert_eq!(leader(&world), led_by);
+    wait_until_serving(&world);
+    wait_for_convergence(&world);
+    assert_eq!(leader(&world), leader_id);
 }
 
 /// Has each leader add every replica to its ISR, as if they had caught up.
@@ -463,8 +472,8 @@ fn sync_all(world: &World) -> usize {
             broker: *broker,
             epoch: cluster.broker(*broker).unwrap().epoch,
         };
-        let led = cluster.topics().flat_map(|topic| topic.logs());
-        let partitions: Vec<AlterPartition> = led
+        let logs = cluster.topics().flat_map(|topic| topic.logs());
+        let partitions: Vec<AlterPartition> = logs
             .filter(|(_, it)| it.leader == Some(*id) && it.in_sync.len() < it.replicas.len())
             .map(|(log, it)| AlterPartition {
                 log,
@@ -495,12 +504,14 @@ fn sync_all(world: &World) -> usize {
 
 #[test]
 fn a_peer_with_a_false_identity_changes_nothing() {
-    let world = started(4);
-    let leads = leader(&world);
-    let liar = other_than(&world, leads);
-    let client = world.nodes[&leads].client.clone();
-    let victim = brokers().find(|id| *id != leads && *id != liar).unwrap();
-    let epoch = image(&world, leads).broker(victim).unwrap().epoch;
+    let world = start_cluster(4);
+    let leader_id = leader(&world);
+    let impostor = other_than(&world, leader_id);
+    let client = world.nodes[&leader_id].client.clone();
+    let victim = brokers()
+        .find(|id| *id != leader_id && *id != impostor)
+        .unwrap();
+    let epoch = image(&world, leader_id).broker(victim).unwrap().epoch;
     for command in [
         Command::Fence {
             broker: victim,
@@ -518,7 +529,7 @@ fn a_peer_with_a_false_identity_changes_nothing() {
         let client = client.clone();
         let bytes = request.to_bytes().into();
         let response = world
-            .run_to_completion(async move { client.serve(liar, bytes).await })
+            .run_to_completion(async move { client.serve(impostor, bytes).await })
             .unwrap();
         let response = millrace_replication::cluster::PeerResponse::from_bytes(&response).unwrap();
         let millrace_replication::cluster::PeerResponse::Outcome { outcome, .. } = response else {
@@ -533,17 +544,17 @@ fn a_peer_with_a_false_identity_changes_nothing() {
     let caller = client.clone();
     assert!(
         world
-            .run_to_completion(async move { caller.serve(liar, garbage).await })
+            .run_to_completion(async move { caller.serve(impostor, garbage).await })
             .is_err()
     );
-    client.deliver(liar, None, vec![0; 100].into());
-    world.pass(100);
-    assert!(image(&world, leads).is_active(victim));
+    client.deliver(impostor, None, vec![0; 100].into());
+    world.advance(100);
+    assert!(image(&world, leader_id).is_active(victim));
 }
 
 #[test]
 fn a_leader_whose_disk_is_full_hands_over() {
-    let world = started(8);
+    let world = start_cluster(8);
     let full = leader(&world);
     let at = other_than(&world, full);
     let disk = world.disks[&full].clone();
@@ -567,7 +578,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
         if leader(&world) != full {
             break;
         }
-        world.pass(50);
+        world.advance(50);
     }
     assert_ne!(leader(&world), full, "after {created} topics");
     assert_eq!(
@@ -575,8 +586,8 @@ fn a_leader_whose_disk_is_full_hands_over() {
         Ok(CommandResult::Done)
     );
     disk.set_capacity(None);
-    until_all_serve(&world);
-    until_all_agree(&world);
+    wait_until_serving(&world);
+    wait_for_convergence(&world);
 }
 
 /// `MILLRACE_SEEDS=FROM..TO` runs other histories.
@@ -593,11 +604,11 @@ fn seeds() -> std::ops::Range<u64> {
 fn acknowledged_changes_are_never_lost() {
     let mut answered_in_all = 0;
     for seed in seeds() {
-        let mut world = started(seed);
+        let mut world = start_cluster(seed);
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut responded: Vec<String> = Vec::new();
+        let mut acknowledged: Vec<String> = Vec::new();
         for round in 0..12_u8 {
-            let victim = BrokerId(random.u32(1..=COUNT));
+            let victim = BrokerId(random.u32(1..=BROKER_COUNT));
             let client = {
                 let ids: Vec<BrokerId> = world.nodes.keys().copied().collect();
                 let at = ids[random.usize(..ids.len())];
@@ -606,31 +617,31 @@ fn acknowledged_changes_are_never_lost() {
             let name = format!("topic-{round}");
             let topic_name = name.clone();
             let response = world
-                .begin(async move { client.request(create(&topic_name, round + 1, 2, 2)).await });
-            world.pass(random.i64(0..30));
+                .spawn(async move { client.request(create(&topic_name, round + 1, 2, 2)).await });
+            world.advance(random.i64(0..30));
             match random.u8(0..3) {
                 0 => world.kill(victim),
                 1 => world.cut(victim),
                 _ => {}
             }
-            world.pass(random.i64(0..3_000));
+            world.advance(random.i64(0..3_000));
             if let Some(Ok(_)) = response.take() {
-                responded.push(name);
+                acknowledged.push(name);
             }
             world.heal();
             if !world.nodes.contains_key(&victim) {
                 world.start(victim);
             }
-            until_all_serve(&world);
+            wait_until_serving(&world);
         }
-        until_all_agree(&world);
-        for name in &responded {
+        wait_for_convergence(&world);
+        for name in &acknowledged {
             assert!(
-                image(&world, BrokerId(1)).topic_named(name).is_some(),
+                image(&world, BrokerId(1)).topic_by_name(name).is_some(),
                 "seed {seed}: {name}"
             );
         }
-        answered_in_all += responded.len();
+        answered_in_all += acknowledged.len();
     }
     assert!(answered_in_all > 60, "changes are made: {answered_in_all}");
 }
@@ -638,12 +649,12 @@ fn acknowledged_changes_are_never_lost() {
 #[test]
 fn the_same_seed_gives_the_same_history() {
     let run = || {
-        let mut world = started(9);
-        let dies = leader(&world);
-        world.kill(dies);
-        let at = other_than(&world, dies);
+        let mut world = start_cluster(9);
+        let victim = leader(&world);
+        world.kill(victim);
+        let at = other_than(&world, victim);
         request(&world, at, create("orders", 1, 3, 2)).unwrap();
-        (dies, world.now(), image(&world, at).to_snapshot())
+        (victim, world.now(), image(&world, at).to_snapshot())
     };
     assert_eq!(run(), run());
 }
@@ -652,7 +663,7 @@ fn the_same_seed_gives_the_same_history() {
 /// on them. The quorum leader supplies them.
 #[test]
 fn the_cluster_uses_the_defaults_of_the_leader() {
-    let mut world = World::new(5, COUNT);
+    let mut world = World::new(5, BROKER_COUNT);
     let default = |name: &str, value: &str| Override {
         name: name.to_owned(),
         value: value.to_owned(),
@@ -662,17 +673,17 @@ fn the_cluster_uses_the_defaults_of_the_leader() {
         default("unclean.leader.election.enable", "true"),
     ];
     brokers().for_each(|id| world.start(id));
-    until_all_serve(&world);
+    wait_until_serving(&world);
     assert_eq!(
         request(&world, BrokerId(1), create("t", 1, 1, 3)),
         Ok(CommandResult::Done)
     );
     let of_topic = |world: &World, at| {
         let cluster = image(world, at);
-        let topic = cluster.topic_named("t").cloned();
+        let topic = cluster.topic_by_name("t").cloned();
         topic.map(|topic| {
-            let unclean = cluster.allows_unclean_leader(&topic);
-            (cluster.min_in_sync(&topic), unclean)
+            let allows_unclean = cluster.allows_unclean_leader(&topic);
+            (cluster.min_in_sync(&topic), allows_unclean)
         })
     };
     world.until("every broker knows the defaults", |world| {
@@ -685,11 +696,11 @@ fn the_cluster_uses_the_defaults_of_the_leader() {
     for id in brokers().filter(|id| *id != old) {
         world.kill(id);
         world.start(id);
-        until_all_serve(&world);
+        wait_until_serving(&world);
     }
     world.kill(old);
     world.until("the defaults of the new leader", |world| {
-        let mut left = world.nodes.keys();
-        left.all(|at| of_topic(world, *at) == Some((3, true)))
+        let mut survivors = world.nodes.keys();
+        survivors.all(|at| of_topic(world, *at) == Some((3, true)))
     });
 }

@@ -3,7 +3,7 @@
 use millrace_model::BrokerId;
 use millrace_replication::cluster::{CommandResult, FoundingId};
 
-use super::cluster::{image, request, until_all_agree, until_all_serve};
+use super::cluster::{image, request, wait_for_convergence, wait_until_serving};
 use super::world::{World, create};
 
 const SEEDS: std::ops::Range<u64> = 0..8;
@@ -13,7 +13,7 @@ fn founding_id(world: &World, at: u32) -> Option<FoundingId> {
 }
 
 fn has_orders(world: &World, at: u32) -> bool {
-    image(world, BrokerId(at)).topic_named("orders").is_some()
+    image(world, BrokerId(at)).topic_by_name("orders").is_some()
 }
 
 fn start(world: &mut World, ids: impl IntoIterator<Item = u32>) {
@@ -21,7 +21,7 @@ fn start(world: &mut World, ids: impl IntoIterator<Item = u32>) {
 }
 
 /// Returns a standalone broker 1 with a topic, configured to let others join.
-fn grown(seed: u64) -> World {
+fn joinable_standalone(seed: u64) -> World {
     let mut world = World::new(seed, 3);
     (1..=3).for_each(|id| world.configure(BrokerId(id), &[1]));
     start(&mut world, [1]);
@@ -31,26 +31,26 @@ fn grown(seed: u64) -> World {
 }
 
 /// Returns whether broker 1 considers each other broker's metadata to be of its own founding.
-fn compared(world: &World, at: u32) -> Vec<(u32, bool)> {
+fn compare_clusters(world: &World, at: u32) -> Vec<(u32, bool)> {
     let client = world.nodes[&BrokerId(at)].client.clone();
     let copies = world.run_to_completion(async move { client.compare_metadata().await });
     let copies = copies.unwrap();
-    let own = copies[0].1.unwrap().claim;
+    let own_claim = copies[0].1.unwrap().claim;
     let others = copies[1..].iter();
     others
-        .filter_map(|(id, copy)| Some((id.0, !own.contradicts(&copy.as_ref()?.claim))))
+        .filter_map(|(id, copy)| Some((id.0, !own_claim.contradicts(&copy.as_ref()?.claim))))
         .collect()
 }
 
 #[test]
-fn two_clusters_under_one_id_are_kept_apart() {
+fn two_clusters_with_the_same_id_stay_separate() {
     for seed in SEEDS {
-        let mut world = grown(seed);
+        let mut world = joinable_standalone(seed);
         world.stop(BrokerId(1));
         // While broker 1 is down, the other two bootstrap a three-voter cluster.
         (2..=3).for_each(|id| world.configure(BrokerId(id), &[1, 2, 3]));
         start(&mut world, [2, 3]);
-        until_all_serve(&world);
+        wait_until_serving(&world);
         (2..=3).for_each(|id| {
             world.stop(BrokerId(id));
             world.configure(BrokerId(id), &[1]);
@@ -59,7 +59,7 @@ fn two_clusters_under_one_id_are_kept_apart() {
         let order: [u32; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]][seed as usize % 3];
         start(&mut world, order);
         for round in 0..3 {
-            world.pass(8_000);
+            world.advance(8_000);
             assert!(has_orders(&world, 1), "{seed} {round}: nothing is lost");
             assert!(!has_orders(&world, 2) && !has_orders(&world, 3));
             assert_ne!(founding_id(&world, 1), founding_id(&world, 2));
@@ -78,23 +78,23 @@ fn two_clusters_under_one_id_are_kept_apart() {
             world.stop(BrokerId(order[round as usize]));
             start(&mut world, [order[round as usize]]);
         }
-        world.pass(4_000);
+        world.advance(4_000);
         assert!(
-            compared(&world, 2).contains(&(1, false)),
+            compare_clusters(&world, 2).contains(&(1, false)),
             "{seed}: it is said"
         );
-        assert!(compared(&world, 2).contains(&(3, true)));
+        assert!(compare_clusters(&world, 2).contains(&(3, true)));
     }
 }
 
 #[test]
 fn initial_voters_join_an_existing_cluster() {
     for seed in SEEDS {
-        let mut world = grown(seed);
+        let mut world = joinable_standalone(seed);
         (2..=3).for_each(|id| world.configure(BrokerId(id), &[1, 2, 3]));
         start(&mut world, [2, 3]);
-        until_all_serve(&world);
-        until_all_agree(&world);
+        wait_until_serving(&world);
+        wait_for_convergence(&world);
         assert!(has_orders(&world, 3), "{seed}");
         assert_eq!(founding_id(&world, 3), founding_id(&world, 1));
     }
@@ -103,13 +103,13 @@ fn initial_voters_join_an_existing_cluster() {
 #[test]
 fn disk_loss_on_the_first_broker_does_not_affect_the_others() {
     for seed in SEEDS {
-        let mut world = grown(seed);
+        let mut world = joinable_standalone(seed);
         start(&mut world, [2, 3]);
-        until_all_serve(&world);
+        wait_until_serving(&world);
         let before = founding_id(&world, 2);
         world.wipe(BrokerId(1));
         start(&mut world, [1]);
-        world.pass(20_000);
+        world.advance(20_000);
         assert!(has_orders(&world, 2) && has_orders(&world, 3), "{seed}");
         assert_eq!(
             (founding_id(&world, 2), founding_id(&world, 3)),
@@ -124,15 +124,15 @@ fn an_older_cluster_gets_a_founding_id_after_a_full_upgrade() {
     for seed in SEEDS {
         let mut world = World::new(seed, 3);
         for id in 1..=3 {
-            world.set_earlier(BrokerId(id), true);
+            world.set_legacy_version(BrokerId(id), true);
         }
         start(&mut world, 1..=3);
-        until_all_serve(&world);
+        wait_until_serving(&world);
         for id in 1..=3 {
             world.stop(BrokerId(id));
-            world.set_earlier(BrokerId(id), false);
+            world.set_legacy_version(BrokerId(id), false);
             start(&mut world, [id]);
-            until_all_serve(&world);
+            wait_until_serving(&world);
             let name = format!("t{id}");
             let created = request(&world, BrokerId(id), create(&name, 20 + id as u8, 2, 3));
             assert_eq!(
@@ -144,6 +144,6 @@ fn an_older_cluster_gets_a_founding_id_after_a_full_upgrade() {
         world.until("the founding is known", |world| {
             (1..=3).all(|id| founding_id(world, id).is_some())
         });
-        until_all_agree(&world);
+        wait_for_convergence(&world);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_lite::future::{block_on, poll_once};
 use millrace_model::BrokerId;
 
-use super::cluster::{started, until_all_serve};
+use super::cluster::{start_cluster, wait_until_serving};
 use super::voters::join;
 use super::world::World;
 use crate::Outdated;
@@ -14,7 +14,7 @@ use crate::Outdated;
 fn isolated(world: &World) -> Vec<u32> {
     let mut latest = BTreeMap::new();
     for _ in 0..100 {
-        world.pass(100);
+        world.advance(100);
         for (id, node) in &world.nodes {
             while let Some(Some(condition)) = block_on(poll_once(node.client.next_condition())) {
                 latest.insert(id.0, condition.outdated);
@@ -27,10 +27,10 @@ fn isolated(world: &World) -> Vec<u32> {
 
 #[test]
 fn the_majority_of_brokers_keeps_serving_without_the_majority_of_voters() {
-    let mut world = started(1);
+    let mut world = start_cluster(1);
     join(&mut world, 4, &[1, 2, 3]);
     join(&mut world, 5, &[1, 2, 3]);
-    until_all_serve(&world);
+    wait_until_serving(&world);
     assert_eq!(isolated(&world), [0; 0]);
     world.cut(BrokerId(1));
     world.cut(BrokerId(2));

@@ -3,14 +3,14 @@
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_replication::cluster::{ClusterRequest, FOUNDING_LEVEL, LARGE_METADATA};
 
-use super::cluster::{image, leader, other_than, request, started, until_all_serve};
+use super::cluster::{image, leader, other_than, request, start_cluster, wait_until_serving};
 use super::world::{World, create};
 
 /// Submits all requests before any completes.
 fn submit_all(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec<ErrorCode> {
     let begin = |request| {
         let client = world.nodes[&at].client.clone();
-        world.begin(async move { client.request(request).await })
+        world.spawn(async move { client.request(request).await })
     };
     let responses: Vec<_> = requests.into_iter().map(begin).collect();
     world.until("all are answered", |_| {
@@ -24,7 +24,7 @@ fn submit_all(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec
 
 #[test]
 fn topics_that_are_created_together_are_spread_and_share_their_commits() {
-    let world = started(1);
+    let world = start_cluster(1);
     let at = leader(&world);
     let images = world.nodes[&at].images.borrow().len();
     let requests = (1..=240).map(|id| create(&format!("t{id}"), id, 1, 1));
@@ -41,7 +41,7 @@ fn topics_that_are_created_together_are_spread_and_share_their_commits() {
 
 #[test]
 fn one_of_two_conflicting_concurrent_topics_is_rejected() {
-    let world = started(2);
+    let world = start_cluster(2);
     let at = other_than(&world, leader(&world));
     for (names, id, code) in [
         (["a.b", "a_b"], 1, ErrorCode::InvalidTopicException),
@@ -58,7 +58,7 @@ fn one_of_two_conflicting_concurrent_topics_is_rejected() {
 
 #[test]
 fn the_level_rises_on_demand_and_a_large_state_reaches_a_new_broker_and_survives_restarts() {
-    let mut world = started(3);
+    let mut world = start_cluster(3);
     let at = other_than(&world, leader(&world));
     request(&world, at, create("small", 1, 10, 3)).unwrap();
     let too_large = request(&world, at, create("huge", 2, 1_000_000, 1));
@@ -89,7 +89,7 @@ fn the_level_rises_on_demand_and_a_large_state_reaches_a_new_broker_and_survives
     world.start(at);
     world.add(BrokerId(4));
     world.start(BrokerId(4));
-    until_all_serve(&world);
+    wait_until_serving(&world);
     for id in [at, BrokerId(4)] {
         assert_eq!(image(&world, id).partitions(), 45_020);
     }
@@ -100,7 +100,7 @@ fn the_level_stays_while_a_voter_has_never_registered() {
     let mut world = World::new(4, 3);
     world.start(BrokerId(1));
     world.start(BrokerId(2));
-    until_all_serve(&world);
+    wait_until_serving(&world);
     let rejected = request(&world, BrokerId(1), create("large", 1, 10_001, 1));
     assert_eq!(rejected, Err(ErrorCode::InvalidPartitions));
     assert_eq!(image(&world, BrokerId(1)).feature_level(), FOUNDING_LEVEL);

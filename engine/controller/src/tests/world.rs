@@ -22,8 +22,8 @@ use millrace_replication::{Override, Rejection};
 use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 
-use crate::foundings::{EARLIER, is_earlier};
-use crate::metadata_log::tests::passing;
+use crate::foundings::{EARLIER, emulates_legacy_version};
+use crate::metadata_log::tests::advancing_clock;
 use crate::{
     Controller, ControllerClient, ControllerError, ControllerIdentity, DiskMetadataLog,
     HEARTBEAT_INTERVAL_MS, PeerTransport, Published, Rebalance, Time,
@@ -102,14 +102,14 @@ struct Network {
 impl Network {
     fn reach(&self, from: BrokerId, to: BrokerId) -> Option<ControllerClient> {
         let cut = self.cut.borrow();
-        let whole = !cut.contains(&from) && !cut.contains(&to);
-        let whole = whole && !self.unknown_addresses.borrow().contains(&(from, to));
-        whole.then(|| self.running.borrow().get(&to).cloned())?
+        let is_connected = !cut.contains(&from) && !cut.contains(&to);
+        let is_connected = is_connected && !self.unknown_addresses.borrow().contains(&(from, to));
+        is_connected.then(|| self.running.borrow().get(&to).cloned())?
     }
 }
 
 /// One broker's view of the network.
-struct Line {
+struct TestTransport {
     from: BrokerId,
     claim: Cell<FoundingClaim>,
     network: Rc<Network>,
@@ -117,10 +117,10 @@ struct Line {
     tasks: LocalTasks,
 }
 
-impl PeerTransport for Line {
+impl PeerTransport for TestTransport {
     fn send(&self, to: BrokerId, message: Bytes) {
         let (from, network, time) = (self.from, Rc::clone(&self.network), self.time.clone());
-        let claim = (!is_earlier(from)).then(|| self.claim.get());
+        let claim = (!emulates_legacy_version(from)).then(|| self.claim.get());
         self.tasks.spawn(async move {
             time.sleep(Duration::from_millis(NETWORK_MS)).await;
             if let Some(client) = network.reach(from, to) {
@@ -135,22 +135,22 @@ impl PeerTransport for Line {
 
     fn add_addresses(&self, brokers: &[PeerAddress]) {
         let mut unknown_addresses = self.network.unknown_addresses.borrow_mut();
-        for met in brokers {
-            unknown_addresses.remove(&(self.from, met.broker));
+        for peer in brokers {
+            unknown_addresses.remove(&(self.from, peer.broker));
         }
     }
 
     async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Rejection> {
         let lost = || Rejection::new(ErrorCode::UnknownServerError, "the line is cut");
         self.time.sleep(Duration::from_millis(NETWORK_MS)).await;
-        let compares = matches!(
+        let is_comparison = matches!(
             PeerRequest::from_bytes(&request),
             Ok(PeerRequest::Compare(_) | PeerRequest::Load)
         );
-        if compares && is_earlier(to) {
+        if is_comparison && emulates_legacy_version(to) {
             return Err(Rejection::new(ErrorCode::InvalidRequest, "damaged"));
         }
-        if compares && is_earlier(self.from) {
+        if is_comparison && emulates_legacy_version(self.from) {
             return Err(lost());
         }
         let client = self.network.reach(self.from, to).ok_or_else(lost)?;
@@ -265,7 +265,7 @@ impl World {
             rebalance: Rebalance::default(),
             quorum: QuorumSettings {
                 entries_per_snapshot: 40,
-                entries_kept: 5,
+                retained_entries: 5,
                 ..QuorumSettings::default()
             },
             leases: LeaseSettings::default(),
@@ -288,7 +288,8 @@ impl World {
         let epoch = LeaderEpoch(self.incarnations);
         let tasks = LocalTasks::new(self.random.u64(..));
         let opened = tasks.block_on(async move {
-            Controller::open_on_disk(disk, &metadata(), epoch, passing, identity, time).await
+            Controller::open_on_disk(disk, &metadata(), epoch, advancing_clock, identity, time)
+                .await
         });
         tasks.kill_all();
         opened.ok()
@@ -307,7 +308,7 @@ impl World {
         let tasks = LocalTasks::new(self.random.u64(..));
         let client = controller.client();
         let images = Rc::new(RefCell::new(vec![controller.published()]));
-        let line = Line {
+        let line = TestTransport {
             from: id,
             claim: Cell::default(),
             network: Rc::clone(&self.network),
@@ -378,7 +379,7 @@ impl World {
     }
 
     /// Sets whether the broker behaves like a release that predates foundings.
-    pub(super) fn set_earlier(&self, id: BrokerId, is_earlier: bool) {
+    pub(super) fn set_legacy_version(&self, id: BrokerId, is_earlier: bool) {
         EARLIER.with_borrow_mut(|earlier| match is_earlier {
             true => earlier.insert(id),
             false => earlier.remove(&id),
@@ -390,11 +391,11 @@ impl World {
     }
 
     /// Hides one broker's address from another, which still receives its messages.
-    pub(super) fn hide_address(&self, from: BrokerId, of: BrokerId) {
+    pub(super) fn hide_address(&self, from: BrokerId, broker: BrokerId) {
         self.network
             .unknown_addresses
             .borrow_mut()
-            .insert((from, of));
+            .insert((from, broker));
     }
 
     pub(super) fn heal(&self) {
@@ -402,22 +403,22 @@ impl World {
     }
 
     /// Advances time.
-    pub(super) fn pass(&self, ms: i64) {
+    pub(super) fn advance(&self, ms: i64) {
         let end = self.time.0.now.get() + ms;
         while self.step(end) {}
         self.time.0.now.set(end);
     }
 
     /// Advances time until the condition holds.
-    pub(super) fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
+    pub(super) fn until(&self, description: &str, mut condition: impl FnMut(&Self) -> bool) {
         let started_at = self.time.0.now.get();
         let end = started_at + 30_000;
         loop {
             let moved = self.step(end);
-            if holds(self) {
+            if condition(self) {
                 return;
             }
-            assert!(moved, "not within 30 s: {what}");
+            assert!(moved, "not within 30 s: {description}");
         }
     }
 
@@ -427,15 +428,15 @@ impl World {
     }
 
     /// Spawns a future alongside the brokers.
-    pub(super) fn begin<T: 'static>(
+    pub(super) fn spawn<T: 'static>(
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> Rc<RefCell<Option<T>>> {
         let response = Rc::new(RefCell::new(None));
-        let into = Rc::clone(&response);
+        let slot = Rc::clone(&response);
         self.wire.spawn(async move {
             let value = future.await;
-            *into.borrow_mut() = Some(value);
+            *slot.borrow_mut() = Some(value);
         });
         response
     }
@@ -445,7 +446,7 @@ impl World {
         &self,
         future: impl Future<Output = T> + 'static,
     ) -> T {
-        let response = self.begin(future);
+        let response = self.spawn(future);
         self.until("an answer", |_| response.borrow().is_some());
         response.take().unwrap()
     }

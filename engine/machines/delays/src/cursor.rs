@@ -39,20 +39,20 @@ impl Key {
 /// The delivered records, as a union of bounds. One key would not suffice, because a record can
 /// arrive after records with greater keys were delivered.
 ///
-/// **Invariant:** from one bound to the next, `below` rises and `through` falls.
+/// **Invariant:** from one bound to the next, `end_ticket` rises and `max_key` falls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor(Vec<Bound>);
 
-/// The records with a ticket less than `below` and a key of at most `through`.
+/// The records with a ticket less than `end_ticket` and a key of at most `max_key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bound {
-    below: Offset,
-    through: Key,
+    end_ticket: Offset,
+    max_key: Key,
 }
 
 impl Bound {
     fn covers(&self, other: &Self) -> bool {
-        other.below <= self.below && other.through <= self.through
+        other.end_ticket <= self.end_ticket && other.max_key <= self.max_key
     }
 }
 
@@ -68,9 +68,9 @@ impl Cursor {
         let mut cursor = Self::default();
         for bound in parts {
             let mut fields = bound.splitn(3, ',');
-            let below = number(fields.next())?;
+            let end_ticket = number(fields.next())?;
             let (due, ticket) = (number(fields.next())?, number(fields.next())?);
-            cursor.add(below, Key { due, ticket });
+            cursor.add(end_ticket, Key { due, ticket });
         }
         Ok(cursor)
     }
@@ -78,18 +78,23 @@ impl Cursor {
     /// Adds the records of `other` whose ticket is less than `end`.
     pub fn merge(&mut self, other: &Self, end: Offset) {
         for bound in &other.0 {
-            self.add(bound.below.min(end), bound.through);
+            self.add(bound.end_ticket.min(end), bound.max_key);
         }
     }
 
-    pub(crate) fn add(&mut self, below: Offset, through: Key) {
-        let bound = Bound { below, through };
-        if self.0.iter().any(|known| known.covers(&bound)) {
+    pub(crate) fn add(&mut self, end_ticket: Offset, max_key: Key) {
+        let bound = Bound {
+            end_ticket,
+            max_key,
+        };
+        if self.0.iter().any(|existing| existing.covers(&bound)) {
             return;
         }
         self.0
-            .retain(|known| !bound.covers(known) && !is_planted(Planted::SingleBound));
-        let at = self.0.partition_point(|known| known.below < below);
+            .retain(|existing| !bound.covers(existing) && !is_planted(Planted::SingleBound));
+        let at = self
+            .0
+            .partition_point(|existing| existing.end_ticket < end_ticket);
         self.0.insert(at, bound);
     }
 
@@ -97,25 +102,29 @@ impl Cursor {
     #[must_use]
     pub fn contains(&self, key: Key) -> bool {
         let mut bounds = self.0.iter();
-        bounds.any(|bound| key.ticket < bound.below && key <= bound.through)
+        bounds.any(|bound| key.ticket < bound.end_ticket && key <= bound.max_key)
     }
 
     /// Returns the ticket from which no record was delivered.
     pub(crate) fn end(&self) -> Offset {
-        self.0.last().map_or(Offset::ZERO, |bound| bound.below)
+        self.0.last().map_or(Offset::ZERO, |bound| bound.end_ticket)
     }
 
     /// If there is no room for another bound, returns the time at which the last two merge.
     pub(crate) fn full_until(&self) -> Option<Timestamp> {
-        (self.0.len() >= MAX_BOUNDS).then(|| self.0[self.0.len() - 2].through.due)
+        (self.0.len() >= MAX_BOUNDS).then(|| self.0[self.0.len() - 2].max_key.due)
     }
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{VERSION}")?;
-        for Bound { below, through } in &self.0 {
-            write!(f, ";{below},{},{}", through.due, through.ticket)?;
+        for Bound {
+            end_ticket,
+            max_key,
+        } in &self.0
+        {
+            write!(f, ";{end_ticket},{},{}", max_key.due, max_key.ticket)?;
         }
         Ok(())
     }

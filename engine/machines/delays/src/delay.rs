@@ -47,8 +47,8 @@ impl Delay {
     ///
     /// # Errors
     /// [`DelayError::Malformed`] or [`DelayError::Repeated`].
-    pub fn of(record: &Record<'_>) -> Result<Self, DelayError> {
-        let mut found = Self::None;
+    pub fn from_headers(record: &Record<'_>) -> Result<Self, DelayError> {
+        let mut parsed = Self::None;
         for header in record.headers() {
             let millis = |name| digits(header.value).ok_or(DelayError::Malformed(name));
             let delay = match header.key {
@@ -56,11 +56,11 @@ impl Delay {
                 key if key == DELIVER_AFTER.as_bytes() => Self::After(millis(DELIVER_AFTER)?),
                 _ => continue,
             };
-            if std::mem::replace(&mut found, delay) != Self::None {
+            if std::mem::replace(&mut parsed, delay) != Self::None {
                 return Err(DelayError::Repeated);
             }
         }
-        Ok(found)
+        Ok(parsed)
     }
 
     /// Checks the delay against `delivery.delay.max.ms`.

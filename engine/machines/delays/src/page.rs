@@ -47,7 +47,7 @@ impl Page {
         let records = Bytes::copy_from_slice(bytes);
         let mut rest = records.clone();
         while !rest.is_empty() {
-            let record = WaitingRecord::first_of(&rest)?;
+            let record = WaitingRecord::parse_first(&rest)?;
             record.content()?;
             rest.advance(record.bytes().len());
         }
@@ -60,7 +60,7 @@ impl Page {
 
     pub(crate) fn first(&self) -> Option<WaitingRecord> {
         // The records were validated, so this fails only at the end.
-        WaitingRecord::first_of(&self.records).ok()
+        WaitingRecord::parse_first(&self.records).ok()
     }
 }
 

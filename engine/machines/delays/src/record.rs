@@ -42,7 +42,7 @@ impl WaitingRecord {
         appended: Timestamp,
         codec: Compression,
     ) -> Result<Self, DelayError> {
-        let delay = Delay::of(record)?;
+        let delay = Delay::from_headers(record)?;
         let due = delay.due(match is_planted(Planted::DelayFromCreateTime) {
             true => record.timestamp,
             false => appended,
@@ -52,8 +52,9 @@ impl WaitingRecord {
             // With its original timestamp, retention could delete the record on delivery.
             Delay::At(_) | Delay::After(_) => record.timestamp.max(due),
         };
-        let is_kept = |header: &Header<'_>| RESERVED.iter().all(|it| it.as_bytes() != header.key);
-        let headers = record.headers().filter(is_kept);
+        let is_retained =
+            |header: &Header<'_>| RESERVED.iter().all(|it| it.as_bytes() != header.key);
+        let headers = record.headers().filter(is_retained);
         let headers = headers.flat_map(|header| [Some(header.key), header.value]);
         let fields = [record.key, record.value].into_iter().chain(headers);
         let lens = fields.clone().map(|it| 4 + it.map_or(0, <[u8]>::len));
@@ -73,7 +74,7 @@ impl WaitingRecord {
     }
 
     /// Parses the record at the start of `bytes`, without copying it.
-    pub(crate) fn first_of(bytes: &Bytes) -> Result<Self, FormatError> {
+    pub(crate) fn parse_first(bytes: &Bytes) -> Result<Self, FormatError> {
         let mut fields = &bytes[..];
         let len = fields.try_get_u32()? as usize;
         let key = Key::read(&mut fields)?;

@@ -53,7 +53,7 @@ pub(crate) struct OpenRun {
 /// The runs, in the order of their heads.
 #[derive(Debug, Default)]
 pub(crate) struct Runs {
-    all: BTreeMap<(Key, Offset), OpenRun>,
+    by_key: BTreeMap<(Key, Offset), OpenRun>,
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     /// The memory of the pages.
@@ -66,12 +66,12 @@ impl Runs {
             self.records += u64::from(run.records);
             self.bytes += u64::from(run.bytes);
             self.weight += page.as_ref().map_or(0, |page| page.weight);
-            self.all.insert(run.order(), OpenRun { run, page });
+            self.by_key.insert(run.order(), OpenRun { run, page });
         }
     }
 
     pub(crate) fn remove(&mut self, run: &Run) -> Option<OpenRun> {
-        let open = self.all.remove(&run.order())?;
+        let open = self.by_key.remove(&run.order())?;
         self.records -= u64::from(open.run.records);
         self.bytes -= u64::from(open.run.bytes);
         self.weight -= open.page.as_ref().map_or(0, |page| page.weight);
@@ -105,7 +105,7 @@ impl Runs {
     /// Drops pages until at most `limit` bytes remain, starting with the one that is needed last.
     /// The first run keeps its page, so delivery always progresses.
     pub(crate) fn evict(&mut self, limit: usize) {
-        for open in self.all.values_mut().skip(1).rev() {
+        for open in self.by_key.values_mut().skip(1).rev() {
             if self.weight <= limit {
                 break;
             }
@@ -114,7 +114,7 @@ impl Runs {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &OpenRun> {
-        self.all.values()
+        self.by_key.values()
     }
 
     pub(crate) fn to_vec(&self) -> Vec<Run> {

@@ -104,7 +104,7 @@ impl Schedule {
         (self.appended, self.is_drained) = (input.appended, false);
     }
 
-    /// Adds the page of a run from [`Schedule::wanted_pages`]. `None` skips a lost page.
+    /// Adds the page of a run from [`Schedule::pages_to_load`]. `None` skips a lost page.
     pub fn add_page(&mut self, run: Run, page: Option<Page>, limits: &Limits) {
         self.runs.load(run, page, &self.cursor);
         self.evict_pages(limits);
@@ -123,11 +123,11 @@ impl Schedule {
         }
         let (mut records, mut weight) = (Vec::new(), 0);
         while self.is_due(now) {
-            let room = match records.is_empty() {
+            let capacity = match records.is_empty() {
                 true => usize::MAX,
                 false => max_bytes.saturating_sub(weight),
             };
-            let Some(record) = self.take_first(room) else {
+            let Some(record) = self.take_first(capacity) else {
                 break;
             };
             weight += record.weight();
@@ -135,11 +135,11 @@ impl Schedule {
         }
         self.is_drained = !self.is_due(now);
         let (due, ticket) = (now, self.next_ticket);
-        let through = match self.is_drained {
+        let max_key = match self.is_drained {
             true => Key { due, ticket },
             false => records.last()?.key(),
         };
-        self.cursor.add(self.next_ticket, through);
+        self.cursor.add(self.next_ticket, max_key);
         (!records.is_empty()).then(|| Delivery {
             records,
             cursor: self.cursor.clone(),
@@ -185,19 +185,19 @@ impl Schedule {
 
     /// Returns the runs whose current page must be read now.
     #[must_use]
-    pub fn wanted_pages(&self, now: Timestamp, limits: &Limits) -> Vec<Run> {
+    pub fn pages_to_load(&self, now: Timestamp, limits: &Limits) -> Vec<Run> {
         if self.runs.iter().next().is_none_or(|it| it.page.is_some()) {
             return Vec::new();
         }
         let mut bytes = 0;
-        let is_wanted = |run: &Run| {
+        let should_load = |run: &Run| {
             let fits = bytes <= limits.memory.pages;
             bytes += run.mean_page_bytes();
             fits && (run.head.due <= now || self.cursor.contains(run.head))
         };
         let first = self.runs.iter().take(MAX_CONCURRENT_PAGES);
         let unread = first.filter(|it| it.page.is_none()).map(|it| it.run);
-        unread.take_while(is_wanted).collect()
+        unread.take_while(should_load).collect()
     }
 
     /// Returns when [`Schedule::deliver`] next has work without new input.
@@ -211,10 +211,10 @@ impl Schedule {
     /// Returns whether a spill is needed. `log_bytes` is the size of the schedule log from the
     /// last checkpoint's [`Checkpoint::first_page`].
     #[must_use]
-    pub fn wants_spill(&self, limits: &Limits, log_bytes: u64) -> bool {
+    pub fn needs_spill(&self, limits: &Limits, log_bytes: u64) -> bool {
         // Records that are about to be delivered are not worth writing.
-        let stays = self.is_drained || self.is_replaying();
-        stays && self.recent.weight() >= limits.memory.recent
+        let is_worth_spilling = self.is_drained || self.is_replaying();
+        is_worth_spilling && self.recent.weight() >= limits.memory.recent
             || self.recent.replay_cost() >= limits.run_bytes as u64
             || self.is_sparse(limits, log_bytes)
     }
@@ -225,7 +225,7 @@ impl Schedule {
     /// its end. Otherwise it writes the records in memory, merged with runs of a similar size.
     #[must_use]
     pub fn begin_spill(&self, limits: &Limits, log_bytes: u64) -> Option<Spill> {
-        if !self.wants_spill(limits, log_bytes) {
+        if !self.needs_spill(limits, log_bytes) {
             return None;
         }
         let (mut runs, is_sparse) = (self.runs.to_vec(), self.is_sparse(limits, log_bytes));
@@ -307,10 +307,10 @@ impl Schedule {
         recent.into_iter().chain(head).min()
     }
 
-    /// Removes the first record, unless it exceeds `room` or its page is not in memory.
-    fn take_first(&mut self, room: usize) -> Option<WaitingRecord> {
+    /// Removes the first record, unless it exceeds `capacity` or its page is not in memory.
+    fn take_first(&mut self, capacity: usize) -> Option<WaitingRecord> {
         let key = self.first_key()?;
-        let fits = |record: &WaitingRecord| record.weight() <= room;
+        let fits = |record: &WaitingRecord| record.weight() <= capacity;
         let open = self.runs.iter().next().filter(|it| it.run.head == key);
         if let Some(open) = open {
             let (run, record) = (open.run, open.page.as_ref()?.first().filter(fits)?);

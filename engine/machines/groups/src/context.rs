@@ -21,7 +21,7 @@ pub(crate) struct GroupContext<'a> {
 
 impl<'a> GroupContext<'a> {
     /// Returns the context for a consumer-protocol group.
-    pub(crate) const fn moment(&self) -> RequestContext<'a> {
+    pub(crate) const fn consumer_context(&self) -> RequestContext<'a> {
         RequestContext {
             now: self.now,
             topics: self.topics,
@@ -80,7 +80,7 @@ impl MemberIds {
     }
 
     /// Returns a new id: the client id or instance id, followed by a UUID.
-    pub(crate) fn named(&mut self, name: &str) -> String {
+    pub(crate) fn with_prefix(&mut self, name: &str) -> String {
         format!("{name}-{}", self.uuid())
     }
 

@@ -59,7 +59,7 @@ enum Phase {
     Replaying,
     Serving,
     /// A write has failed, so the in-memory state no longer matches the log.
-    Dead,
+    Failed,
 }
 
 /// A committed offset, for lag metrics.
@@ -98,11 +98,15 @@ impl Coordinator {
 
     /// Replaces the settings and all per-group overrides. Running sessions keep their deadlines;
     /// the new timeout applies from the next heartbeat.
-    pub fn configure(&mut self, settings: GroupSettings, own: &BTreeMap<String, OwnSettings>) {
+    pub fn configure(
+        &mut self,
+        settings: GroupSettings,
+        overrides: &BTreeMap<String, OwnSettings>,
+    ) {
         self.settings = settings;
-        let own = own.iter();
-        self.own_settings = own
-            .map(|(group, own)| (group.clone(), self.settings.with(own)))
+        let overrides = overrides.iter();
+        self.own_settings = overrides
+            .map(|(group, overrides)| (group.clone(), self.settings.with(overrides)))
             .collect();
     }
 
@@ -141,9 +145,9 @@ impl Coordinator {
         self.topics = topics;
         self.share_step_all(now, effects, ShareGroup::loaded);
         for name in self.names() {
-            self.context(now, &name, effects, |group, context| {
+            self.with_group(now, &name, effects, |group, context| {
                 let topics = context.topics;
-                group.topics_gone(context, |topic| !topics.by_name.contains_key(topic));
+                group.delete_topic_offsets(context, |topic| !topics.by_name.contains_key(topic));
                 group.members.loaded(context);
             });
         }
@@ -171,7 +175,7 @@ impl Coordinator {
             Input::ReleaseHeartbeat(ticket) => self.release_heartbeat(now, ticket, effects),
             Input::Written(write) => self.responses.written(write, effects),
             Input::WriteFailed(_, code) => {
-                self.phase = Phase::Dead;
+                self.phase = Phase::Failed;
                 self.responses.fail_all(code_of_failed_write(code), effects);
                 return;
             }
@@ -207,9 +211,9 @@ impl Coordinator {
         if is_planted(Planted::PendingNotInSnapshot) {
             return records.into_iter().collect();
         }
-        let overtaken = self.pending_batches(PendingEffect::Overtaken);
-        let ahead = self.pending_batches(PendingEffect::Ahead);
-        overtaken.chain(records).chain(ahead).collect()
+        let superseded = self.pending_batches(PendingEffect::Superseded);
+        let effective = self.pending_batches(PendingEffect::Effective);
+        superseded.chain(records).chain(effective).collect()
     }
 
     /// Returns the number of groups.
@@ -288,15 +292,17 @@ impl Coordinator {
             _ if !in_group(self) => {
                 self.fail(&name, ticket, ErrorCode::GroupIdNotFound, effects);
             }
-            Request::Sync(sync) => self.context(now, &name, effects, |group, context| {
+            Request::Sync(sync) => self.with_group(now, &name, effects, |group, context| {
                 group.members.sync(context, ticket, sync);
             }),
-            Request::Heartbeat(heartbeat) => self.context(now, &name, effects, |group, context| {
-                group.members.heartbeat(context, ticket, &heartbeat);
-            }),
+            Request::Heartbeat(heartbeat) => {
+                self.with_group(now, &name, effects, |group, context| {
+                    group.members.heartbeat(context, ticket, &heartbeat);
+                })
+            }
             Request::DescribeStreams { .. } => self.describe_streams(&name, ticket, effects),
             Request::DeleteOffsets { partitions, .. } => {
-                self.context(now, &name, effects, |group, context| {
+                self.with_group(now, &name, effects, |group, context| {
                     match group.delete_offsets(context, partitions) {
                         Ok(results) => {
                             context.respond_when_durable(ticket, Response::OffsetsDeleted(results))
@@ -307,19 +313,17 @@ impl Coordinator {
                     }
                 });
             }
-            Request::Delete { .. } => {
-                self.context(now, &name, effects, |group, context| {
-                    match group.delete(context) {
-                        Ok(()) => context.respond_when_durable(ticket, Response::Done),
-                        Err(failure) => {
-                            context.respond_when_durable(ticket, Response::Failed(failure))
-                        }
-                    }
-                })
-            }
-            Request::Describe { only, .. } => {
-                self.context(now, &name, effects, |group, context| {
-                    match only.is_none_or(|only| only == group.members.group_type()) {
+            Request::Delete { .. } => self.with_group(now, &name, effects, |group, context| {
+                match group.delete(context) {
+                    Ok(()) => context.respond_when_durable(ticket, Response::Done),
+                    Err(failure) => context.respond_when_durable(ticket, Response::Failed(failure)),
+                }
+            }),
+            Request::Describe { required_type, .. } => {
+                self.with_group(now, &name, effects, |group, context| {
+                    match required_type
+                        .is_none_or(|required_type| required_type == group.members.group_type())
+                    {
                         true => context.respond_when_durable(
                             ticket,
                             Response::Described(group.members.describe(context)),
@@ -348,7 +352,7 @@ impl Coordinator {
             return self.fail(&name, ticket, ErrorCode::CoordinatorNotAvailable, effects);
         }
         let join = join.with_distinct_protocols();
-        self.context(now, &name, effects, |group, context| {
+        self.with_group(now, &name, effects, |group, context| {
             group.members.join(context, ticket, client, join);
         });
     }
@@ -368,7 +372,7 @@ impl Coordinator {
         if !self.create(now, name) {
             return self.fail(name, ticket, ErrorCode::CoordinatorNotAvailable, effects);
         }
-        self.context(now, name, effects, |group, context| {
+        self.with_group(now, name, effects, |group, context| {
             group
                 .members
                 .consumer_heartbeat(context, ticket, client, heartbeat);
@@ -389,7 +393,7 @@ impl Coordinator {
                 .responses
                 .respond_when_durable(&leave.group, ticket, response, effects);
         }
-        self.context(now, &leave.group, effects, |group, context| {
+        self.with_group(now, &leave.group, effects, |group, context| {
             group.members.leave(context, ticket, leave);
         });
     }
@@ -406,7 +410,7 @@ impl Coordinator {
         if let Err(code) = self.create_for_commit(now, &commit) {
             return self.fail(&name, ticket, code, effects);
         }
-        self.context(now, &name, effects, |group, context| {
+        self.with_group(now, &name, effects, |group, context| {
             match group.commit(context, commit, copied_since) {
                 Ok(results) => context.respond_when_durable(ticket, Response::Committed(results)),
                 Err(failure) => context.respond_when_durable(ticket, Response::Failed(failure)),
@@ -426,7 +430,7 @@ impl Coordinator {
 
     fn withdrawn(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
         if let Some(name) = self.responses.withdraw(ticket) {
-            self.context(now, &name, effects, |group, context| {
+            self.with_group(now, &name, effects, |group, context| {
                 group.members.withdrawn(context, ticket);
             });
         }
@@ -434,7 +438,7 @@ impl Coordinator {
 
     fn release_heartbeat(&mut self, now: Timestamp, ticket: Ticket, effects: &mut Vec<Effect>) {
         if let Some(name) = self.responses.pending_group(ticket) {
-            self.context(now, &name, effects, |group, context| {
+            self.with_group(now, &name, effects, |group, context| {
                 group.members.release_heartbeat(context, ticket);
             });
         }
@@ -454,20 +458,20 @@ impl Coordinator {
             .map(String::as_str)
             .filter(|topic| id(&before, topic) != id(&after, topic))
             .collect();
-        let gone = |topic: &str| deleted.contains(topic);
-        let any_gone = !deleted.is_empty();
+        let is_deleted = |topic: &str| deleted.contains(topic);
+        let has_deletions = !deleted.is_empty();
         let new = after.by_name.difference(&before.by_name);
         // In classic groups, the members assign the partitions.
-        let concerned = self.groups.values();
-        let concerned = concerned.filter(|group| {
+        let affected = self.groups.values();
+        let affected = affected.filter(|group| {
             group.members.group_type() != GroupType::Classic
-                || (any_gone && group.offsets.topics().any(gone))
+                || (has_deletions && group.offsets.topics().any(is_deleted))
         });
-        let names: Vec<String> = concerned.map(|group| group.name.clone()).collect();
+        let names: Vec<String> = affected.map(|group| group.name.clone()).collect();
         for name in names {
-            self.context(now, &name, effects, |group, context| {
-                if any_gone {
-                    group.topics_gone(context, gone);
+            self.with_group(now, &name, effects, |group, context| {
+                if has_deletions {
+                    group.delete_topic_offsets(context, is_deleted);
                 }
                 group.members.topics_changed(context, &new);
             });
@@ -481,20 +485,20 @@ impl Coordinator {
         }
         while let Some(name) = self.deadlines.pop_due(now) {
             self.share_step(now, &name, effects, ShareGroup::tick);
-            self.context(now, &name, effects, |group, context| {
+            self.with_group(now, &name, effects, |group, context| {
                 group.members.tick(context)
             });
         }
         if self.expiry_due.is_some_and(|due| due <= now) {
             self.expiry_due = None;
             for name in self.names() {
-                self.context(now, &name, effects, Group::expire);
+                self.with_group(now, &name, effects, Group::expire);
             }
         }
     }
 
     /// Runs `step` on a group, then emits its records and responses.
-    fn context(
+    fn with_group(
         &mut self,
         now: Timestamp,
         name: &str,
@@ -524,7 +528,7 @@ impl Coordinator {
             Some(due) => self.deadlines.set(name.to_owned(), due),
             None => self.deadlines.cancel(&name.to_owned()),
         }
-        self.forget_if_empty(name);
+        self.remove_if_empty(name);
         if !records.is_empty() {
             let records = records.iter().map(GroupRecord::encode).collect();
             let batch = match transaction {
@@ -565,7 +569,7 @@ impl Coordinator {
             group.or_insert_with(|| Group::new(&name, timestamp)),
             record,
         );
-        self.forget_if_empty(&name);
+        self.remove_if_empty(&name);
         Ok(())
     }
 
@@ -574,12 +578,12 @@ impl Coordinator {
     }
 
     /// Updates the transaction index after a group changed, and drops the group if it has no state.
-    fn forget_if_empty(&mut self, name: &str) {
+    fn remove_if_empty(&mut self, name: &str) {
         let Some(group) = self.groups.get_mut(name) else {
             return;
         };
-        self.transactions.note(name, &mut group.offsets.pending);
-        if group.is_vacuous() {
+        self.transactions.update(name, &mut group.offsets.pending);
+        if group.has_no_state() {
             self.groups.remove(name);
             self.deadlines.cancel(&name.to_owned());
         }
@@ -646,7 +650,7 @@ fn offsets(group: Option<&Group>, fetch: &FetchOffsets) -> Vec<DescribedOffset> 
     let describe = |topic: &str, partition: u32| {
         let offsets = group.map(|group| &group.offsets);
         let is_unstable = fetch.require_stable
-            && offsets.is_some_and(|offsets| offsets.pending.has(topic, partition));
+            && offsets.is_some_and(|offsets| offsets.pending.contains(topic, partition));
         let value = offsets.and_then(|offsets| offsets.get(topic, partition));
         DescribedOffset {
             topic: topic.to_owned(),
@@ -661,10 +665,10 @@ fn offsets(group: Option<&Group>, fetch: &FetchOffsets) -> Vec<DescribedOffset> 
         }
     };
     if let Some(topics) = &fetch.partitions {
-        let each = topics.iter().flat_map(|(topic, partitions)| {
+        let topic_partitions = topics.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(move |partition| (topic, *partition))
         });
-        return each
+        return topic_partitions
             .map(|(topic, partition)| describe(topic, partition))
             .collect();
     }
@@ -672,13 +676,13 @@ fn offsets(group: Option<&Group>, fetch: &FetchOffsets) -> Vec<DescribedOffset> 
         return Vec::new();
     };
     let committed = group.offsets.iter();
-    let mut all: BTreeSet<_> = committed
+    let mut keys: BTreeSet<_> = committed
         .map(|(topic, partition, _)| (topic, partition))
         .collect();
     if fetch.require_stable {
-        all.extend(group.offsets.pending.partitions());
+        keys.extend(group.offsets.pending.partitions());
     }
-    all.into_iter()
+    keys.into_iter()
         .map(|(topic, partition)| describe(topic, partition))
         .collect()
 }

@@ -23,7 +23,7 @@ impl Group {
         Self {
             name: name.to_owned(),
             offsets: Offsets::default(),
-            members: Members::none(name, now),
+            members: Members::empty(name, now),
         }
     }
 
@@ -104,7 +104,7 @@ impl Group {
         let mut results = Vec::with_capacity(request.offsets.len());
         for offset in request.offsets {
             let result = match offset.check(context) {
-                ErrorCode::None if !self.has_room_for(context, &offset) => {
+                ErrorCode::None if !self.has_capacity_for(context, &offset) => {
                     ErrorCode::CoordinatorNotAvailable
                 }
                 result => result,
@@ -112,14 +112,14 @@ impl Group {
             results.push(result);
             let keeps_offset = |since| {
                 let half_retention = context.settings.offsets_retention_ms / 2;
-                let known = self.offsets.get(&offset.topic, offset.partition);
-                known.is_some_and(|known| match known.expire_timestamp {
+                let existing = self.offsets.get(&offset.topic, offset.partition);
+                existing.is_some_and(|existing| match existing.expire_timestamp {
                     // An unchanged copy is written again before it expires.
                     Some(COPIED) => {
-                        known.committed == offset.committed
-                            && context.now.0.abs_diff(known.commit_timestamp.0) < half_retention
+                        existing.committed == offset.committed
+                            && context.now.0.abs_diff(existing.commit_timestamp.0) < half_retention
                     }
-                    _ => known.commit_timestamp >= since,
+                    _ => existing.commit_timestamp >= since,
                 })
             };
             if result != ErrorCode::None || copied_since.is_some_and(keeps_offset) {
@@ -184,17 +184,18 @@ impl Group {
         }
         let tombstones = self.offsets.remove_topics(&self.name, |_| true);
         context.records.extend(tombstones);
-        self.members.erase(&mut context.records, context.now);
+        self.members
+            .add_tombstones(&mut context.records, context.now);
         Ok(())
     }
 
     /// Deletes the offsets of deleted topics.
-    pub(crate) fn topics_gone(
+    pub(crate) fn delete_topic_offsets(
         &mut self,
         context: &mut GroupContext<'_>,
-        is_gone: impl Fn(&str) -> bool,
+        is_deleted: impl Fn(&str) -> bool,
     ) {
-        let tombstones = self.offsets.remove_topics(&self.name, is_gone);
+        let tombstones = self.offsets.remove_topics(&self.name, is_deleted);
         context.records.extend(tombstones);
     }
 
@@ -209,7 +210,8 @@ impl Group {
             context.records.extend(tombstones);
         }
         if self.offsets.is_empty() && self.members.is_empty() {
-            self.members.erase(&mut context.records, context.now);
+            self.members
+                .add_tombstones(&mut context.records, context.now);
         }
     }
 
@@ -228,15 +230,15 @@ impl Group {
     }
 
     /// Returns whether the group has no state to keep.
-    pub(crate) fn is_vacuous(&self) -> bool {
-        self.offsets.is_empty() && self.members.is_vacuous()
+    pub(crate) fn has_no_state(&self) -> bool {
+        self.offsets.is_empty() && self.members.has_no_state()
     }
 
-    fn has_room_for(&self, context: &GroupContext<'_>, offset: &crate::AlterOffsets) -> bool {
+    fn has_capacity_for(&self, context: &GroupContext<'_>, offset: &crate::AlterOffsets) -> bool {
         let pending = &self.offsets.pending;
         context
             .transaction
-            .is_none_or(|producer| pending.has_room(&offset.topic, offset.partition, producer))
+            .is_none_or(|producer| pending.has_capacity(&offset.topic, offset.partition, producer))
     }
 
     pub(crate) fn list(&self) -> ListedGroup {

@@ -29,7 +29,7 @@ pub(crate) enum Members {
 }
 
 impl Members {
-    pub(crate) fn none(name: &str, now: Timestamp) -> Self {
+    pub(crate) fn empty(name: &str, now: Timestamp) -> Self {
         Self::Classic(Box::new(ClassicGroup::new(name, now)))
     }
 
@@ -40,12 +40,12 @@ impl Members {
             (_, GroupRecord::Offset { .. }) => {}
             (_, GroupRecord::ClassicGroup { value, .. }) => {
                 *self = match value {
-                    Some(value) => Self::Classic(Box::new(ClassicGroup::replayed(&name, value))),
-                    None => Self::none(&name, timestamp),
+                    Some(value) => Self::Classic(Box::new(ClassicGroup::from_record(&name, value))),
+                    None => Self::empty(&name, timestamp),
                 };
             }
             (Self::Streams(group), GroupRecord::Streams { record, .. }) => match *record {
-                StreamsRecord::Group(None) => *self = Self::none(&name, timestamp),
+                StreamsRecord::Group(None) => *self = Self::empty(&name, timestamp),
                 record => group.replay(record),
             },
             (_, GroupRecord::Streams { record, .. }) if !record.is_tombstone() => {
@@ -56,7 +56,7 @@ impl Members {
             // A Streams group is removed before its id is used for another type of group.
             (Self::Streams(_), _) => {}
             (Self::Consumer(_), GroupRecord::ConsumerGroup { value: None, .. }) => {
-                *self = Self::none(&name, timestamp);
+                *self = Self::empty(&name, timestamp);
             }
             (Self::Consumer(group), record) => group.replay(&record),
             // Leftover tombstones of a group that was downgraded or deleted.
@@ -74,10 +74,10 @@ impl Members {
             Self::Streams(group) => group.loaded(context),
             Self::Classic(group) => group.loaded(context),
             Self::Consumer(group) => {
-                group.started(&context.moment());
+                group.started(&context.consumer_context());
                 context
                     .records
-                    .extend(group.topics_changed(&context.moment()));
+                    .extend(group.topics_changed(&context.consumer_context()));
             }
         }
     }
@@ -87,7 +87,7 @@ impl Members {
             group.topics_changed(context.topics);
         }
         if let Self::Consumer(group) = self {
-            let records = group.topics_changed_by(&context.moment(), new);
+            let records = group.topics_changed_by(&context.consumer_context(), new);
             context.records.extend(records);
         }
     }
@@ -97,7 +97,9 @@ impl Members {
             Self::Streams(group) => group.tick(context),
             Self::Classic(group) => group.tick(context),
             Self::Consumer(group) => {
-                context.records.extend(group.expire(&context.moment()));
+                context
+                    .records
+                    .extend(group.expire(&context.consumer_context()));
                 self.downgrade_if_due(context);
             }
         }
@@ -136,8 +138,9 @@ impl Members {
             Self::Classic(group) => group.join(context, ticket, client, request),
             Self::Consumer(group) => {
                 let name = request.instance.as_ref().unwrap_or(&client.id);
-                let new_member = context.ids.named(name);
-                let outcome = group.join_classic(&context.moment(), &client, &request, &new_member);
+                let new_member = context.ids.with_prefix(name);
+                let outcome =
+                    group.join_classic(&context.consumer_context(), &client, &request, &new_member);
                 let outcome = outcome.map(|outcome| (outcome.response, outcome.records));
                 context.respond_with_records(ticket, outcome);
                 // A static member may have replaced the last consumer-protocol member.
@@ -156,7 +159,7 @@ impl Members {
             Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => group.sync(context, ticket, request),
             Self::Consumer(group) => {
-                let response = group.sync_classic(&context.moment(), &request);
+                let response = group.sync_classic(&context.consumer_context(), &request);
                 context
                     .respond_with_records(ticket, response.map(|response| (response, Vec::new())));
             }
@@ -173,7 +176,7 @@ impl Members {
             Self::Streams(_) => context.fail(ticket, ErrorCode::UnknownMemberId),
             Self::Classic(group) => group.heartbeat(context, ticket, request),
             Self::Consumer(group) => {
-                let response = group.heartbeat_classic(&context.moment(), request);
+                let response = group.heartbeat_classic(&context.consumer_context(), request);
                 context
                     .respond_with_records(ticket, response.map(|response| (response, Vec::new())));
             }
@@ -193,7 +196,7 @@ impl Members {
                 context.respond_when_durable(ticket, Response::Left(results));
             }
             Self::Consumer(group) => {
-                let outcome = group.leave_group(&context.moment(), request);
+                let outcome = group.leave_group(&context.consumer_context(), request);
                 context.respond_with_records(ticket, Ok((outcome.response, outcome.records)));
                 self.downgrade_if_due(context);
             }
@@ -212,7 +215,7 @@ impl Members {
             Self::Consumer(group) => {
                 let new_member = context.ids.uuid();
                 group
-                    .heartbeat(&context.moment(), client, request, &new_member)
+                    .heartbeat(&context.consumer_context(), client, request, &new_member)
                     .map(|outcome| (outcome.response, outcome.records))
             }
             Self::Classic(_) => self.upgrade(context, client, request),
@@ -287,19 +290,19 @@ impl Members {
     }
 
     /// Adds tombstones for the group if it is in the log.
-    pub(crate) fn erase(&mut self, records: &mut Vec<GroupRecord>, now: Timestamp) {
+    pub(crate) fn add_tombstones(&mut self, records: &mut Vec<GroupRecord>, now: Timestamp) {
         match self {
             Self::Streams(group) => {
                 records.extend(group.tombstones());
-                *self = Self::none(group.name(), now);
+                *self = Self::empty(group.name(), now);
             }
-            Self::Classic(group) => group.erase(records),
+            Self::Classic(group) => group.add_tombstones(records),
             Self::Consumer(group) => {
                 let name = group.name().to_owned();
                 if group.epoch() > 0 {
                     records.extend(group.tombstones());
                 }
-                *self = Self::none(&name, now);
+                *self = Self::empty(&name, now);
             }
         }
     }
@@ -308,16 +311,16 @@ impl Members {
     pub(crate) fn snapshot(&self, records: &mut Vec<GroupRecord>) {
         match self {
             Self::Streams(group) => records.extend(group.records()),
-            Self::Classic(group) => records.extend(group.durable()),
+            Self::Classic(group) => records.extend(group.durable_record()),
             Self::Consumer(group) => records.extend(group.records()),
         }
     }
 
     /// Returns whether there is no membership state to keep.
-    pub(crate) fn is_vacuous(&self) -> bool {
+    pub(crate) fn has_no_state(&self) -> bool {
         match self {
             Self::Streams(_) => false,
-            Self::Classic(group) => group.is_vacuous(),
+            Self::Classic(group) => group.has_no_state(),
             Self::Consumer(group) => group.members().is_empty() && group.epoch() == 0,
         }
     }
@@ -403,13 +406,13 @@ impl Members {
     /// Converts an empty group to the classic protocol.
     fn become_classic(&mut self, context: &mut GroupContext<'_>, name: &str) {
         if let Self::Streams(_) = self {
-            self.erase(&mut context.records, context.now);
+            self.add_tombstones(&mut context.records, context.now);
         }
         if let Self::Consumer(group) = self {
             if group.epoch() > 0 {
                 context.records.extend(group.tombstones());
             }
-            *self = Self::none(name, context.now);
+            *self = Self::empty(name, context.now);
         }
     }
 
@@ -428,17 +431,17 @@ impl Members {
         if request.member_epoch != JOIN_EPOCH || !(has_no_members || classic.has_consumers()) {
             return Err(ErrorCode::GroupIdNotFound.into());
         }
-        let request_context = context.moment();
+        let request_context = context.consumer_context();
         let (mut group, created) = match has_no_members {
             true => (ConsumerGroup::new(&request.group), Vec::new()),
             false => {
-                ConsumerGroup::from_classic(&request_context, &request.group, &classic.plain())?
+                ConsumerGroup::from_classic(&request_context, &request.group, &classic.export())?
             }
         };
         let new_member = context.ids.uuid();
         let outcome = group.heartbeat(&request_context, client, request, &new_member)?;
         let mut records = Vec::new();
-        classic.erase(&mut records);
+        classic.add_tombstones(&mut records);
         classic.fail_with_rebalance(context);
         records.extend(created);
         records.extend(outcome.records);
@@ -451,13 +454,13 @@ impl Members {
 
     /// Downgrades the group if its last consumer-protocol member has left.
     fn downgrade_if_due(&mut self, context: &mut GroupContext<'_>) {
-        let request_context = context.moment();
+        let request_context = context.consumer_context();
         if let Self::Consumer(group) = self
             && group.should_downgrade(&request_context)
         {
             let (plain, tombstones) = group.to_classic(&request_context);
             context.records.extend(tombstones);
-            let classic = ClassicGroup::from_plain(group.name(), plain, context);
+            let classic = ClassicGroup::from_exported(group.name(), plain, context);
             *self = Self::Classic(Box::new(classic));
         }
     }
@@ -476,7 +479,7 @@ fn for_producer(failure: Failure) -> Failure {
 
 /// Returns the partitions of a commit by topic id, or an empty list if any topic does not exist.
 fn known_partitions(topics: &TopicsImage, request: &CommitOffset) -> Vec<(TopicId, u32)> {
-    let named = request.offsets.iter();
-    let known = named.map(|it| Some((topics.by_name.get(&it.topic)?.id, it.partition)));
-    known.collect::<Option<_>>().unwrap_or_default()
+    let offsets = request.offsets.iter();
+    let resolved = offsets.map(|it| Some((topics.by_name.get(&it.topic)?.id, it.partition)));
+    resolved.collect::<Option<_>>().unwrap_or_default()
 }

@@ -45,7 +45,7 @@ impl Offsets {
             return self.pending.stage(topic, partition, producer, value);
         }
         if self.get(topic, partition) != Some(&value) {
-            self.pending.overtake(topic, partition);
+            self.pending.supersede(topic, partition);
             self.set(topic, partition, value);
         }
     }
@@ -61,8 +61,10 @@ impl Offsets {
     ) -> OffsetValue {
         let pending = &self.pending;
         let is_repeat = match transaction {
-            Some(producer) => pending.holds(topic, partition, producer, &value),
-            None => pending.has(topic, partition) && self.get(topic, partition) == Some(&value),
+            Some(producer) => pending.is_latest(topic, partition, producer, &value),
+            None => {
+                pending.contains(topic, partition) && self.get(topic, partition) == Some(&value)
+            }
         };
         value.commit_timestamp.0 += i64::from(is_repeat);
         value
@@ -92,13 +94,13 @@ impl Offsets {
     pub(crate) fn remove_topics(
         &mut self,
         group: &str,
-        is_named: impl Fn(&str) -> bool,
+        is_selected: impl Fn(&str) -> bool,
     ) -> Vec<GroupRecord> {
-        let named = self
+        let selected = self
             .pending
             .partitions()
-            .filter(|(topic, _)| is_named(topic));
-        let pending: Vec<(String, u32)> = named
+            .filter(|(topic, _)| is_selected(topic));
+        let pending: Vec<(String, u32)> = selected
             .map(|(topic, partition)| (topic.to_owned(), partition))
             .collect();
         let mut only_pending = Vec::new();
@@ -108,7 +110,7 @@ impl Offsets {
                 only_pending.push(tombstone(group, &topic, partition));
             }
         }
-        let mut tombstones = retain(&mut self.by_topic, group, |topic, _, _| !is_named(topic));
+        let mut tombstones = retain(&mut self.by_topic, group, |topic, _, _| !is_selected(topic));
         tombstones.extend(only_pending);
         tombstones
     }
@@ -127,7 +129,7 @@ impl Offsets {
         let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
         let pending = &self.pending;
         retain(&mut self.by_topic, group, |topic, partition, value| {
-            if pending.has(topic, partition) {
+            if pending.contains(topic, partition) {
                 return true;
             }
             let since = match expiry {
@@ -136,7 +138,7 @@ impl Offsets {
                 Expiry::EmptySince(since) => since.max(value.commit_timestamp),
             };
             match value.expire_timestamp.filter(|it| *it != COPIED) {
-                Some(expires) => now < expires,
+                Some(expires_at) => now < expires_at,
                 None => now.0.saturating_sub(since.0) < retention_ms,
             }
         })
@@ -188,11 +190,11 @@ fn retain(
     let mut tombstones = Vec::new();
     for (topic, partitions) in by_topic.iter_mut() {
         partitions.retain(|partition, value| {
-            let kept = keep(topic, *partition, value);
-            if !kept {
+            let is_retained = keep(topic, *partition, value);
+            if !is_retained {
                 tombstones.push(tombstone(group, topic, *partition));
             }
-            kept
+            is_retained
         });
     }
     by_topic.retain(|_, partitions| !partitions.is_empty());

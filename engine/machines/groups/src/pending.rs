@@ -44,9 +44,9 @@ pub(crate) struct Producer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PendingEffect {
     /// No effect, because a later offset has been committed.
-    Overtaken,
+    Superseded,
     /// It becomes the committed offset, unless a later one is committed first.
-    Ahead,
+    Effective,
 }
 
 /// A pending offset. `rank` is its position among the partition's offsets with the same standing.
@@ -63,7 +63,7 @@ pub(crate) struct PendingOffset<'a> {
 struct PartitionPending {
     /// The latest offset of each producer, in log order.
     staged: Vec<(Producer, OffsetValue)>,
-    /// The number of leading entries that are [`PendingEffect::Overtaken`].
+    /// The number of leading entries that are [`PendingEffect::Superseded`].
     overtaken: usize,
 }
 
@@ -72,7 +72,7 @@ struct PartitionPending {
 pub(crate) struct Pending {
     by_topic: BTreeMap<String, BTreeMap<u32, PartitionPending>>,
     by_producer: BTreeMap<ProducerId, BTreeSet<(String, u32)>>,
-    /// Producers added or removed since the last call of [`OpenTransactions::note`].
+    /// Producers added or removed since the last call of [`OpenTransactions::update`].
     changed: Vec<ProducerId>,
 }
 
@@ -85,7 +85,7 @@ impl Pending {
         producer: Producer,
         value: OffsetValue,
     ) {
-        if self.holds(topic, partition, producer, &value) {
+        if self.is_latest(topic, partition, producer, &value) {
             return;
         }
         let partitions = self.by_topic.entry(topic.to_owned()).or_default();
@@ -100,7 +100,7 @@ impl Pending {
     }
 
     /// Marks a partition's pending offsets as superseded by a non-transactional commit.
-    pub(crate) fn overtake(&mut self, topic: &str, partition: u32) {
+    pub(crate) fn supersede(&mut self, topic: &str, partition: u32) {
         let partitions = self.by_topic.get_mut(topic);
         if let Some(line) = partitions.and_then(|partitions| partitions.get_mut(&partition)) {
             line.overtaken = line.staged.len();
@@ -115,19 +115,19 @@ impl Pending {
     ) -> Vec<(String, u32, OffsetValue)> {
         let mut committed = Vec::new();
         for (topic, partition) in self.by_producer.remove(&producer).unwrap_or_default() {
-            let line = self.line_mut(&topic, partition);
+            let line = self.partition_mut(&topic, partition);
             let Some((at, effect, value)) = line.take(producer) else {
                 continue;
             };
             let is_ahead =
-                effect == PendingEffect::Ahead || is_planted(Planted::MarkerOverridesCommit);
+                effect == PendingEffect::Effective || is_planted(Planted::MarkerOverridesCommit);
             let counts =
                 result == TransactionResult::Commit || is_planted(Planted::AbortedOffsetsCount);
             if is_ahead && counts {
                 line.overtaken = at;
                 committed.push((topic.clone(), partition, value));
             }
-            self.forget_if_empty(&topic, partition);
+            self.remove_if_empty(&topic, partition);
         }
         self.changed.push(producer);
         committed
@@ -160,8 +160,8 @@ impl Pending {
     /// Iterates over the partitions with pending offsets, ordered by topic.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (&str, u32)> {
         self.by_topic.iter().flat_map(|(topic, partitions)| {
-            let each = partitions.keys();
-            each.map(move |partition| (topic.as_str(), *partition))
+            let indexes = partitions.keys();
+            indexes.map(move |partition| (topic.as_str(), *partition))
         })
     }
 
@@ -170,13 +170,13 @@ impl Pending {
     pub(crate) fn iter(&self, effect: PendingEffect) -> impl Iterator<Item = PendingOffset<'_>> {
         self.partitions().flat_map(move |(topic, partition)| {
             let line = &self.by_topic[topic][&partition];
-            let (overtaken, ahead) = line.staged.split_at(line.overtaken);
+            let (superseded, effective) = line.staged.split_at(line.overtaken);
             let of_effect = match effect {
-                PendingEffect::Overtaken => overtaken,
-                PendingEffect::Ahead => ahead,
+                PendingEffect::Superseded => superseded,
+                PendingEffect::Effective => effective,
             };
-            let each = of_effect.iter().enumerate();
-            each.map(move |(rank, (producer, value))| PendingOffset {
+            let ranked = of_effect.iter().enumerate();
+            ranked.map(move |(rank, (producer, value))| PendingOffset {
                 topic,
                 partition,
                 producer: *producer,
@@ -187,29 +187,29 @@ impl Pending {
     }
 
     /// Returns whether a partition has a pending offset.
-    pub(crate) fn has(&self, topic: &str, partition: u32) -> bool {
-        self.line(topic, partition).is_some()
+    pub(crate) fn contains(&self, topic: &str, partition: u32) -> bool {
+        self.partition(topic, partition).is_some()
     }
 
     /// Returns whether `value` is the producer's latest staged offset.
-    pub(crate) fn holds(
+    pub(crate) fn is_latest(
         &self,
         topic: &str,
         partition: u32,
         producer: Producer,
         value: &OffsetValue,
     ) -> bool {
-        self.line(topic, partition).is_some_and(|line| {
+        self.partition(topic, partition).is_some_and(|line| {
             let mut staged = line.staged.iter();
-            staged.any(|(by, staged)| *by == producer && staged == value)
+            staged.any(|(owner, staged)| *owner == producer && staged == value)
         })
     }
 
     /// Returns whether `producer` may stage an offset for the partition.
-    pub(crate) fn has_room(&self, topic: &str, partition: u32, producer: Producer) -> bool {
-        self.line(topic, partition).is_none_or(|line| {
+    pub(crate) fn has_capacity(&self, topic: &str, partition: u32, producer: Producer) -> bool {
+        self.partition(topic, partition).is_none_or(|line| {
             line.staged.len() < MAX_PRODUCERS
-                || line.staged.iter().any(|(by, _)| by.id == producer.id)
+                || line.staged.iter().any(|(owner, _)| owner.id == producer.id)
         })
     }
 
@@ -217,18 +217,18 @@ impl Pending {
         self.by_topic.is_empty()
     }
 
-    fn line(&self, topic: &str, partition: u32) -> Option<&PartitionPending> {
+    fn partition(&self, topic: &str, partition: u32) -> Option<&PartitionPending> {
         self.by_topic.get(topic)?.get(&partition)
     }
 
-    fn line_mut(&mut self, topic: &str, partition: u32) -> &mut PartitionPending {
+    fn partition_mut(&mut self, topic: &str, partition: u32) -> &mut PartitionPending {
         let partitions = self.by_topic.get_mut(topic);
         let line = partitions.and_then(|partitions| partitions.get_mut(&partition));
         line.expect("a staged offset has a pending entry")
     }
 
-    fn forget_if_empty(&mut self, topic: &str, partition: u32) {
-        if self.line_mut(topic, partition).staged.is_empty() {
+    fn remove_if_empty(&mut self, topic: &str, partition: u32) {
+        if self.partition_mut(topic, partition).staged.is_empty() {
             self.remove(topic, partition);
         }
     }
@@ -237,13 +237,16 @@ impl Pending {
 impl PartitionPending {
     /// Removes a producer's staged offset and returns it with its index and standing.
     fn take(&mut self, producer: ProducerId) -> Option<(usize, PendingEffect, OffsetValue)> {
-        let at = self.staged.iter().position(|(by, _)| by.id == producer)?;
+        let at = self
+            .staged
+            .iter()
+            .position(|(owner, _)| owner.id == producer)?;
         let (_, value) = self.staged.remove(at);
         if at < self.overtaken {
             self.overtaken -= 1;
-            return Some((at, PendingEffect::Overtaken, value));
+            return Some((at, PendingEffect::Superseded, value));
         }
-        Some((at, PendingEffect::Ahead, value))
+        Some((at, PendingEffect::Effective, value))
     }
 }
 
@@ -266,7 +269,7 @@ pub(crate) struct OpenTransactions {
 
 impl OpenTransactions {
     /// Updates the index after a group may have changed.
-    pub(crate) fn note(&mut self, group: &str, pending: &mut Pending) {
+    pub(crate) fn update(&mut self, group: &str, pending: &mut Pending) {
         for producer in std::mem::take(&mut pending.changed) {
             if pending.by_producer.contains_key(&producer) {
                 let groups = self.groups.entry(producer).or_default();

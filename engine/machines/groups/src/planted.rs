@@ -5,7 +5,7 @@ millrace_model::planted_faults! {
     /// Committed offsets are skipped during replay.
     OffsetsNotReplayed,
     /// Responses are sent before their records are durable.
-    AnswerBeforeWritten,
+    ResponseBeforeWrite,
     /// A checkpoint omits pending transactional offsets.
     PendingNotInSnapshot,
     /// A transaction's offsets overwrite offsets that were committed later.

@@ -92,7 +92,7 @@ pub enum Request {
         /// The group.
         group: String,
         /// If set, a group of another type yields `GROUP_ID_NOT_FOUND`.
-        only: Option<crate::GroupType>,
+        required_type: Option<crate::GroupType>,
     },
     /// List the groups of this coordinator. Returns [`crate::Response::Listed`].
     List,

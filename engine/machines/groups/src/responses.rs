@@ -30,7 +30,7 @@ pub(crate) struct GroupResponses {
     next_write: u64,
     in_flight: VecDeque<InFlight>,
     /// The latest in-flight write of each group that has one.
-    newest: BTreeMap<String, WriteId>,
+    latest_writes: BTreeMap<String, WriteId>,
 }
 
 impl GroupResponses {
@@ -92,8 +92,8 @@ impl GroupResponses {
         response: Response,
         effects: &mut Vec<Effect>,
     ) {
-        match self.newest.get(group).copied() {
-            Some(write) if !is_planted(Planted::AnswerBeforeWritten) => {
+        match self.latest_writes.get(group).copied() {
+            Some(write) if !is_planted(Planted::ResponseBeforeWrite) => {
                 self.respond_after(write, ticket, response)
             }
             _ => self.respond(ticket, response, effects),
@@ -124,8 +124,8 @@ impl GroupResponses {
                 return;
             };
             for group in done.groups {
-                if self.newest.get(&group) == Some(&done.write) {
-                    self.newest.remove(&group);
+                if self.latest_writes.get(&group) == Some(&done.write) {
+                    self.latest_writes.remove(&group);
                 }
             }
             for (ticket, response) in done.responses {
@@ -137,7 +137,7 @@ impl GroupResponses {
     /// Fails every open request with `code`.
     pub(crate) fn fail_all(&mut self, code: ErrorCode, effects: &mut Vec<Effect>) {
         self.in_flight.clear();
-        self.newest.clear();
+        self.latest_writes.clear();
         for ticket in std::mem::take(&mut self.open).into_keys() {
             effects.push(Effect::Respond {
                 ticket,
@@ -155,7 +155,7 @@ impl GroupResponses {
         let write = WriteId(self.next_write);
         self.next_write += 1;
         for group in &groups {
-            self.newest.insert(group.clone(), write);
+            self.latest_writes.insert(group.clone(), write);
         }
         self.in_flight.push_back(InFlight {
             write,

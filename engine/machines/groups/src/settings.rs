@@ -82,17 +82,19 @@ pub struct OwnSettings {
 impl GroupSettings {
     /// Returns these settings with a group's overrides applied.
     #[must_use]
-    pub(crate) fn with(&self, own: &OwnSettings) -> Self {
-        let session = own.session_timeout_ms;
-        let interval = own.heartbeat_interval_ms;
+    pub(crate) fn with(&self, overrides: &OwnSettings) -> Self {
+        let session = overrides.session_timeout_ms;
+        let interval = overrides.heartbeat_interval_ms;
         Self {
-            streams: self.streams.with(own.streams),
+            streams: self.streams.with(overrides.streams),
             consumer_session_timeout_ms: session.unwrap_or(self.consumer_session_timeout_ms),
             consumer_heartbeat_interval_ms: interval.unwrap_or(self.consumer_heartbeat_interval_ms),
-            share: self
-                .share
-                .clone()
-                .with(own.share.iter().map(|(name, value)| (&**name, &**value))),
+            share: self.share.clone().with(
+                overrides
+                    .share
+                    .iter()
+                    .map(|(name, value)| (&**name, &**value)),
+            ),
             ..self.clone()
         }
     }

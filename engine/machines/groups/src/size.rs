@@ -23,10 +23,10 @@ impl GroupSettings {
 impl CommitOffset {
     /// Returns an upper bound on the size of the commit's records.
     pub(crate) fn max_bytes(&self) -> usize {
-        let each = self.offsets.iter().map(|offset| {
+        let sizes = self.offsets.iter().map(|offset| {
             FIELDS + self.group.len() + offset.topic.len() + offset.committed.metadata.len()
         });
-        each.sum()
+        sizes.sum()
     }
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn max_bytes_of_member(
     id: &str,
     instance: Option<&str>,
     client: &Client,
-    blobs: [usize; 2],
+    blob_lens: [usize; 2],
 ) -> usize {
     let names = [
         id,
@@ -43,7 +43,7 @@ pub(crate) fn max_bytes_of_member(
         client.id.as_str(),
         client.host.as_str(),
     ];
-    FIELDS + names.map(str::len).iter().sum::<usize>() + blobs.iter().sum::<usize>()
+    FIELDS + names.map(str::len).iter().sum::<usize>() + blob_lens.iter().sum::<usize>()
 }
 
 #[cfg(test)]
@@ -131,12 +131,12 @@ mod tests {
             members: (0..100).map(member).collect(),
         };
         let members = value.members.iter().map(|member| {
-            let blobs = [member.subscription.len(), member.assignment.len()];
+            let blob_lens = [member.subscription.len(), member.assignment.len()];
             max_bytes_of_member(
                 &member.member,
                 member.instance.as_deref(),
                 &member.client,
-                blobs,
+                blob_lens,
             )
         });
         let max: usize = members.sum();

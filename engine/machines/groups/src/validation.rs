@@ -36,7 +36,7 @@ impl Request {
     /// Checks everything that does not depend on the group.
     pub(crate) fn check(&self, settings: &GroupSettings) -> Result<(), ErrorCode> {
         match self.group().len() {
-            0 => self.check_nameless()?,
+            0 => self.check_empty_group_id()?,
             1..=MAX_NAME_LEN => {}
             _ => return Err(ErrorCode::InvalidGroupId),
         }
@@ -51,7 +51,7 @@ impl Request {
 
     /// Checks whether the request allows an empty group id. That group may have offsets, for
     /// compatibility with clients that predate group membership.
-    fn check_nameless(&self) -> Result<(), ErrorCode> {
+    fn check_empty_group_id(&self) -> Result<(), ErrorCode> {
         match self {
             Self::ConsumerHeartbeat(_) | Self::ShareHeartbeat(_) => Err(ErrorCode::InvalidRequest),
             Self::Join(_)
@@ -63,7 +63,7 @@ impl Request {
             | Self::Share { .. }
             | Self::DeleteOffsets { .. }
             | Self::Describe {
-                only: Some(GroupType::Consumer | GroupType::Share),
+                required_type: Some(GroupType::Consumer | GroupType::Share),
                 ..
             } => Err(ErrorCode::InvalidGroupId),
             Self::StreamsHeartbeat(_) => Err(ErrorCode::InvalidRequest),

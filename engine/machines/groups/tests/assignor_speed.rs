@@ -18,11 +18,11 @@ fn topic(at: u8) -> TopicId {
 }
 
 fn spec(equal: bool) -> Spec {
-    let all = Rc::new((0..TOPICS).map(topic).collect::<BTreeSet<_>>());
+    let all_topics = Rc::new((0..TOPICS).map(topic).collect::<BTreeSet<_>>());
     let member = |at: u32| {
         let member = MemberSpec {
             topics: match equal {
-                true => Rc::clone(&all),
+                true => Rc::clone(&all_topics),
                 false => Rc::new(
                     (0..TOPICS)
                         .filter(|t| !(u32::from(*t) + at).is_multiple_of(3))

@@ -35,21 +35,21 @@ const ROUND_MS: i64 = 100;
 const ROUNDS: usize = 120;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Speaks {
+enum Protocol {
     Consumer,
     Classic,
 }
 
 /// A client's own view of its state.
-struct Reader {
+struct ModelClient {
     id: String,
-    speaks: Speaks,
+    protocol: Protocol,
     instance: Option<String>,
     topics: Vec<String>,
     regex: Option<String>,
     /// `None` if the client is not in the group.
     epoch: Option<i32>,
-    reads: Partitions,
+    owned: Partitions,
     /// The latest assignment.
     assigned: Partitions,
     /// Whether the client revokes partitions slowly.
@@ -67,11 +67,11 @@ struct World {
     topics: TopicsImage,
     settings: GroupSettings,
     now: Timestamp,
-    drawn: u8,
-    clients: BTreeMap<usize, Reader>,
+    last_topic_id: u8,
+    clients: BTreeMap<usize, ModelClient>,
     created: usize,
     /// Whether the history has ended. Slow members then never revoke and are eventually fenced.
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl World {
@@ -86,10 +86,10 @@ impl World {
                 ..GroupSettings::default()
             },
             now: Timestamp(0),
-            drawn: 0,
+            last_topic_id: 0,
             clients: BTreeMap::new(),
             created: 0,
-            is_over: false,
+            is_finished: false,
         };
         world.set_topic("orders", 5);
         world
@@ -97,7 +97,7 @@ impl World {
 
     fn step(&mut self) {
         match self.rng.u8(0..100) {
-            0..8 if self.clients.len() < CLIENTS => self.birth(),
+            0..8 if self.clients.len() < CLIENTS => self.add_client(),
             0..60 => self.any(|world, at| world.beat(at, true)),
             60..68 => self.any(|world, at| world.beat(at, false)),
             68..74 => self.any(|world, at| {
@@ -124,7 +124,7 @@ impl World {
                 let client = world.clients.get_mut(&at).unwrap();
                 client.needs_full_heartbeat = true;
                 client.must_join = true;
-                client.regex = regex.filter(|_| client.speaks == Speaks::Consumer);
+                client.regex = regex.filter(|_| client.protocol == Protocol::Consumer);
                 client.topics = topics;
             }),
             88..90 => self.restart(),
@@ -138,14 +138,14 @@ impl World {
 
     /// Runs heartbeats without further changes.
     fn settle(&mut self) {
-        self.is_over = true;
+        self.is_finished = true;
         for round in 0.. {
             let clients: Vec<usize> = self.clients.keys().copied().collect();
             for at in clients {
                 self.beat(at, true);
                 self.check_safety();
             }
-            if self.is_settled() {
+            if self.has_converged() {
                 break;
             }
             assert!(round < ROUNDS, "not settled: {:?}", self.group);
@@ -154,27 +154,31 @@ impl World {
         }
     }
 
-    fn is_settled(&self) -> bool {
-        let alone = self.group.members().len() == self.clients.len();
+    fn has_converged(&self) -> bool {
+        let has_no_stale_members = self.group.members().len() == self.clients.len();
         if self.clients.is_empty() {
-            return alone;
+            return has_no_stale_members;
         }
-        let read: usize = self.clients.values().map(|client| client.reads.len()).sum();
+        let read: usize = self.clients.values().map(|client| client.owned.len()).sum();
         let epoch = Some(self.group.epoch());
         let current = self.clients.values().all(|client| client.epoch == epoch);
         let stable = self.group.state() == GroupState::Stable;
-        alone && current && stable && read == self.wanted()
+        has_no_stale_members && current && stable && read == self.subscribed_partition_count()
     }
 
     /// Returns the number of subscribed partitions.
-    fn wanted(&self) -> usize {
-        let wants = |name: &String| {
+    fn subscribed_partition_count(&self) -> usize {
+        let is_subscribed = |name: &String| {
             self.clients.values().any(|client| {
                 client.topics.contains(name) || client.regex.is_some() && name.starts_with("orders")
             })
         };
-        let wanted = self.topics.by_name.iter().filter(|(name, _)| wants(name));
-        wanted.map(|(_, topic)| topic.partitions as usize).sum()
+        let subscribed = self
+            .topics
+            .by_name
+            .iter()
+            .filter(|(name, _)| is_subscribed(name));
+        subscribed.map(|(_, topic)| topic.partitions as usize).sum()
     }
 
     fn check_safety(&self) {
@@ -183,12 +187,12 @@ impl World {
             if !self.group.members().contains_key(&client.id) {
                 continue;
             }
-            for partition in client.reads.iter() {
+            for partition in client.owned.iter() {
                 let other = read.insert(partition, &client.id);
                 assert_eq!(other, None, "{partition:?} is read by {} too", client.id);
             }
         }
-        let mut held = BTreeSet::new();
+        let mut owned = BTreeSet::new();
         for (id, member) in self.group.members() {
             let current = &member.current;
             for partition in current
@@ -196,34 +200,34 @@ impl World {
                 .iter()
                 .chain(current.pending_revocation.iter())
             {
-                assert!(held.insert(partition), "{id} holds what another holds");
+                assert!(owned.insert(partition), "{id} holds what another holds");
             }
         }
     }
 
-    fn birth(&mut self) {
+    fn add_client(&mut self) {
         self.created += 1;
         let (topics, regex) = self.subscription();
-        let speaks = match self.rng.u8(0..3) {
-            0 => Speaks::Classic,
-            _ => Speaks::Consumer,
+        let protocol = match self.rng.u8(0..3) {
+            0 => Protocol::Classic,
+            _ => Protocol::Consumer,
         };
         let instance = format!("i{}", self.rng.u8(0..4));
-        let taken = self
+        let is_taken = self
             .clients
             .values()
             .any(|client| client.instance.as_ref() == Some(&instance));
-        let client = Reader {
-            id: match speaks {
-                Speaks::Classic => String::new(),
-                Speaks::Consumer => format!("m{}", self.created),
+        let client = ModelClient {
+            id: match protocol {
+                Protocol::Classic => String::new(),
+                Protocol::Consumer => format!("m{}", self.created),
             },
-            speaks,
-            instance: Some(instance).filter(|_| !taken && self.rng.bool()),
+            protocol,
+            instance: Some(instance).filter(|_| !is_taken && self.rng.bool()),
             topics,
-            regex: regex.filter(|_| speaks == Speaks::Consumer),
+            regex: regex.filter(|_| protocol == Protocol::Consumer),
             epoch: None,
-            reads: Partitions::new(),
+            owned: Partitions::new(),
             assigned: Partitions::new(),
             is_slow: self.rng.u8(0..5) == 0,
             needs_full_heartbeat: false,
@@ -244,42 +248,42 @@ impl World {
         )
     }
 
-    fn any(&mut self, act: impl FnOnce(&mut Self, usize)) {
+    fn any(&mut self, action: impl FnOnce(&mut Self, usize)) {
         let clients: Vec<usize> = self.clients.keys().copied().collect();
         if let Some(at) = self.rng.choice(clients) {
-            act(self, at);
+            action(self, at);
         }
     }
 
     /// Sends one request from a client. The response may be lost.
     fn beat(&mut self, at: usize, is_delivered: bool) {
         let client = self.clients.get_mut(&at).unwrap();
-        if !client.is_slow || (!self.is_over && self.rng.u8(0..20) == 0) {
-            client.reads = client.reads.intersection(&client.assigned);
+        if !client.is_slow || (!self.is_finished && self.rng.u8(0..20) == 0) {
+            client.owned = client.owned.intersection(&client.assigned);
         }
-        match client.speaks {
-            Speaks::Consumer => self.beat_consumer(at, is_delivered),
-            Speaks::Classic => self.beat_classic(at, is_delivered),
+        match client.protocol {
+            Protocol::Consumer => self.heartbeat_consumer(at, is_delivered),
+            Protocol::Classic => self.heartbeat_classic(at, is_delivered),
         }
     }
 
-    fn beat_consumer(&mut self, at: usize, is_delivered: bool) {
+    fn heartbeat_consumer(&mut self, at: usize, is_delivered: bool) {
         let client = &self.clients[&at];
-        let all = client.epoch.is_none() || client.needs_full_heartbeat;
+        let is_full = client.epoch.is_none() || client.needs_full_heartbeat;
         let owned = match client.epoch {
             None => Vec::new(),
-            Some(_) => client.reads.to_list(),
+            Some(_) => client.owned.to_list(),
         };
-        let sends_owned = all || self.rng.bool();
+        let sends_owned = is_full || self.rng.bool();
         let request = ConsumerHeartbeat {
             group: "g".to_owned(),
             member: client.id.clone(),
             member_epoch: client.epoch.unwrap_or(0),
             instance: client.instance.clone(),
             rack: None,
-            rebalance_timeout_ms: if all { REBALANCE_MS } else { -1 },
-            subscribed_topics: all.then(|| client.topics.clone()),
-            subscribed_regex: all.then(|| client.regex.clone().unwrap_or_default()),
+            rebalance_timeout_ms: if is_full { REBALANCE_MS } else { -1 },
+            subscribed_topics: is_full.then(|| client.topics.clone()),
+            subscribed_regex: is_full.then(|| client.regex.clone().unwrap_or_default()),
             assignor: None,
             owned: sends_owned.then_some(owned),
             permissions: None,
@@ -304,16 +308,16 @@ impl World {
                     client.assigned = Partitions::from_list(&assignment);
                     client.take();
                 }
-                if client.reads.is_subset(&client.assigned) {
-                    client.reads = client.assigned.clone();
+                if client.owned.is_subset(&client.assigned) {
+                    client.owned = client.assigned.clone();
                 }
             }
             Ok(other) => panic!("{other:?}"),
-            Err(failure) => client.lose(&failure, at),
+            Err(failure) => client.reset_membership(&failure, at),
         }
     }
 
-    fn beat_classic(&mut self, at: usize, is_delivered: bool) {
+    fn heartbeat_classic(&mut self, at: usize, is_delivered: bool) {
         let client = &self.clients[&at];
         if client.must_join || client.epoch.is_none() {
             self.join_classic(at, is_delivered);
@@ -330,7 +334,7 @@ impl World {
             self.call(|group, context| unrecorded(group.heartbeat_classic(context, &request)));
         let client = self.clients.get_mut(&at).unwrap();
         match response {
-            Err(failure) if is_delivered => client.lose(&failure, at),
+            Err(failure) if is_delivered => client.reset_membership(&failure, at),
             _ => {}
         }
     }
@@ -338,7 +342,7 @@ impl World {
     /// Joins, and syncs at once.
     fn join_classic(&mut self, at: usize, is_delivered: bool) {
         let client = &self.clients[&at];
-        let named = client.reads.by_topic().filter_map(|(topic, partitions)| {
+        let by_name = client.owned.by_topic().filter_map(|(topic, partitions)| {
             Some((
                 self.topics.by_id.get(&topic)?.clone(),
                 partitions.iter().copied().collect(),
@@ -347,7 +351,7 @@ impl World {
         let subscription = ConsumerProtocolSubscription {
             version: 3,
             topics: client.topics.clone(),
-            owned: named.collect(),
+            owned: by_name.collect(),
             rack: None,
         };
         let join = JoinGroup {
@@ -373,7 +377,7 @@ impl World {
         let joined = match reply {
             Ok(Response::Joined(joined)) => joined,
             Ok(other) => panic!("{other:?}"),
-            Err(failure) => return client.lose(&failure, at),
+            Err(failure) => return client.reset_membership(&failure, at),
         };
         client.id.clone_from(&joined.member);
         client.epoch = Some(joined.generation);
@@ -399,36 +403,36 @@ impl World {
                 client.take();
                 // A cooperative consumer rejoins after revoking. This one revokes on its next
                 // heartbeat.
-                if client.reads.is_subset(&client.assigned) {
-                    client.reads = client.assigned.clone();
+                if client.owned.is_subset(&client.assigned) {
+                    client.owned = client.assigned.clone();
                 } else {
                     client.must_join = true;
                 }
             }
-            Err(failure) => client.lose(&failure, at),
+            Err(failure) => client.reset_membership(&failure, at),
         }
     }
 
     fn parse(&self, assignment: &Bytes) -> Partitions {
         let assignment = ConsumerProtocolAssignment::decode(assignment).unwrap();
-        let named = assignment.partitions.iter();
-        let each = named.flat_map(|(name, partitions)| {
+        let by_name = assignment.partitions.iter();
+        let assigned = by_name.flat_map(|(name, partitions)| {
             let id = self.topics.by_name[name].id;
             partitions.iter().map(move |partition| (id, *partition))
         });
-        each.collect()
+        assigned.collect()
     }
 
     fn leave(&mut self, at: usize) {
         let client = self.clients.remove(&at).unwrap();
-        if client.epoch.is_none() || client.speaks == Speaks::Classic {
+        if client.epoch.is_none() || client.protocol == Protocol::Classic {
             return;
         }
-        let away = client.instance.is_some() && self.rng.bool();
+        let is_temporary = client.instance.is_some() && self.rng.bool();
         let request = ConsumerHeartbeat {
             group: "g".to_owned(),
             member: client.id,
-            member_epoch: if away { -2 } else { -1 },
+            member_epoch: if is_temporary { -2 } else { -1 },
             instance: client.instance,
             rack: None,
             rebalance_timeout_ms: -1,
@@ -452,20 +456,20 @@ impl World {
         let classic = self
             .clients
             .values_mut()
-            .filter(|client| client.speaks == Speaks::Classic);
+            .filter(|client| client.protocol == Protocol::Classic);
         for client in classic.filter(|_| partitions == 0) {
-            let gone = |topic| old.is_some_and(|old| old.id == topic);
-            client.reads = client
-                .reads
+            let is_deleted = |topic| old.is_some_and(|old| old.id == topic);
+            client.owned = client
+                .owned
                 .iter()
-                .filter(|(topic, _)| !gone(*topic))
+                .filter(|(topic, _)| !is_deleted(*topic))
                 .collect();
         }
         if partitions > 0 {
             let id = old.map_or_else(
                 || {
-                    self.drawn += 1;
-                    TopicId([self.drawn; 16])
+                    self.last_topic_id += 1;
+                    TopicId([self.last_topic_id; 16])
                 },
                 |old| old.id,
             );
@@ -520,28 +524,28 @@ impl World {
 
     fn change(
         &mut self,
-        act: impl FnOnce(&mut ConsumerGroup, &RequestContext<'_>) -> Vec<GroupRecord>,
+        action: impl FnOnce(&mut ConsumerGroup, &RequestContext<'_>) -> Vec<GroupRecord>,
     ) {
         let context = RequestContext {
             now: self.now,
             topics: &self.topics,
             settings: &self.settings,
         };
-        let records = act(&mut self.group, &context);
+        let records = action(&mut self.group, &context);
         self.log.extend(records.iter().map(GroupRecord::encode));
     }
 }
 
-impl Reader {
+impl ModelClient {
     /// Adopts the new assignment, and keeps reading other partitions until they are revoked.
     fn take(&mut self) {
         if !self.is_slow {
-            self.reads = self.reads.intersection(&self.assigned);
+            self.owned = self.owned.intersection(&self.assigned);
         }
     }
 
     /// Releases all partitions and rejoins.
-    fn lose(&mut self, failure: &Failure, at: usize) {
+    fn reset_membership(&mut self, failure: &Failure, at: usize) {
         match failure.code {
             ErrorCode::RebalanceInProgress => self.must_join = true,
             ErrorCode::UnreleasedInstanceId => {}
@@ -550,11 +554,11 @@ impl Reader {
             | ErrorCode::IllegalGeneration
             | ErrorCode::FencedInstanceId => {
                 self.epoch = None;
-                self.reads = Partitions::new();
+                self.owned = Partitions::new();
                 self.assigned = Partitions::new();
                 self.must_join = true;
                 self.is_slow = false;
-                if self.speaks == Speaks::Classic {
+                if self.protocol == Protocol::Classic {
                     self.id = String::new();
                 } else if failure.code == ErrorCode::FencedInstanceId {
                     self.id = format!("m{at}-{}", self.id.len());

@@ -92,7 +92,7 @@ fn records() -> Vec<(GroupRecord, &'static str, &'static str)> {
         members: Vec::new(),
         ..classic.clone()
     };
-    let within = ClassicWithinConsumer {
+    let classic_metadata = ClassicWithinConsumer {
         session_timeout_ms: 45_000,
         protocols: vec![("range".to_owned(), Bytes::from_static(&[1, 2]))],
     };
@@ -157,7 +157,7 @@ fn records() -> Vec<(GroupRecord, &'static str, &'static str)> {
             "0000 02 69 00 02 63 03 2f68 03 02 74 02 75 04 612e2a 00001388 00 00",
         ),
         (
-            consumer_member(Some(within)),
+            consumer_member(Some(classic_metadata)),
             "0005 0001 67 0002 6d31",
             "0000 02 69 00 02 63 03 2f68 03 02 74 02 75 04 612e2a 00001388 00
              01 00 11 01 0000afc8 02 06 72616e6765 03 0102 00 00",
@@ -231,9 +231,9 @@ fn records_match_golden_bytes() {
     for (record, key, value) in records() {
         let encoded = record.encode();
         assert_eq!(hex(&encoded.key), hex(&unhex(key)), "{record:?}");
-        let found = encoded.value.unwrap();
-        assert_eq!(hex(&found), hex(&unhex(value)), "{record:?}");
-        let read = GroupRecord::decode(&encoded.key, Some(&found)).unwrap();
+        let actual = encoded.value.unwrap();
+        assert_eq!(hex(&actual), hex(&unhex(value)), "{record:?}");
+        let read = GroupRecord::decode(&encoded.key, Some(&actual)).unwrap();
         assert_eq!(read, record);
         let removed = GroupRecord::decode(&encoded.key, None).unwrap();
         assert_eq!(removed.encode().value, None);
@@ -297,8 +297,8 @@ fn hostile_bytes_never_panic() {
                 bytes[at] = random.u8(..);
             }
             if let Ok(read) = GroupRecord::decode(&encoded.key, Some(&bytes)) {
-                let again = read.encode();
-                let reread = GroupRecord::decode(&again.key, again.value.as_deref());
+                let reencoded = read.encode();
+                let reread = GroupRecord::decode(&reencoded.key, reencoded.value.as_deref());
                 assert_eq!(reread.as_ref(), Ok(&read));
             }
         }

@@ -40,7 +40,7 @@ struct Fixture {
     members: BTreeMap<String, (i32, Vec<OwnedPartitions>)>,
 }
 
-fn moment<'a>(topics: &'a TopicsImage, settings: &'a GroupSettings) -> RequestContext<'a> {
+fn request_context<'a>(topics: &'a TopicsImage, settings: &'a GroupSettings) -> RequestContext<'a> {
     RequestContext {
         now: Timestamp(0),
         topics,
@@ -77,7 +77,7 @@ impl Fixture {
         self.topics.by_name.insert(name.clone(), image);
         self.topics.by_id.insert(id, name);
         self.group
-            .topics_changed(&moment(&self.topics, &self.settings));
+            .topics_changed(&request_context(&self.topics, &self.settings));
     }
 
     /// Replaces the group with one that knows only its records.
@@ -85,7 +85,7 @@ impl Fixture {
         let records = self.group.records();
         self.group = ConsumerGroup::new("g");
         records.iter().for_each(|record| self.group.replay(record));
-        let context = moment(&self.topics, &self.settings);
+        let context = request_context(&self.topics, &self.settings);
         self.group.started(&context);
         self.group.topics_changed(&context);
     }
@@ -114,7 +114,7 @@ impl Fixture {
                 acls: Arc::new(self.acls.clone()),
             }),
         };
-        let context = moment(&self.topics, &self.settings);
+        let context = request_context(&self.topics, &self.settings);
         let outcome = self
             .group
             .heartbeat(&context, &Client::default(), &request, "");
@@ -127,7 +127,8 @@ impl Fixture {
             panic!("another response");
         };
         (*epoch, *owned) = (member_epoch, assignment.unwrap());
-        let is_allowed = |it: &OwnedPartitions| allowed.is_none_or(|all| all.contains(letter(it)));
+        let is_allowed =
+            |it: &OwnedPartitions| allowed.is_none_or(|letters| letters.contains(letter(it)));
         assert!(owned.iter().all(is_allowed), "{member} has {owned:?}");
     }
 
@@ -209,7 +210,7 @@ fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
         }
         fixture.settle();
         for (name, topic) in fixture.topics.by_name.iter() {
-            let may = |member: &&str| {
+            let is_permitted = |member: &&str| {
                 fixture
                     .acls
                     .0
@@ -219,7 +220,7 @@ fn after_any_history_exactly_the_permitted_partitions_are_assigned() {
             let owned = fixture.members.values().flat_map(|(_, owned)| owned);
             let owned = owned.filter(|it| it.topic == topic.id);
             let assigned: usize = owned.map(|it| it.partitions.len()).sum();
-            let expected = 4 * usize::from(MEMBERS.iter().any(may));
+            let expected = 4 * usize::from(MEMBERS.iter().any(is_permitted));
             assert_eq!(assigned, expected, "seed {seed}, topic {name}");
         }
     }

@@ -146,7 +146,7 @@ impl Cursor {
     }
 
     /// Records where the log ends after the steps, or after some of them.
-    pub fn appended(&mut self, end: Offset) {
+    pub fn record_append(&mut self, end: Offset) {
         self.end = end;
     }
 

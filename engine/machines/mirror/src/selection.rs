@@ -50,12 +50,12 @@ impl Pattern {
 /// Returns why a topic of the source is never mirrored.
 #[must_use]
 pub fn exclusion(name: &str, is_internal: bool) -> Option<&'static str> {
-    const OF_BROKERS: [&str; 3] = [
+    const BROKER_TOPICS: [&str; 3] = [
         "__cluster_metadata",
         "__remote_log_metadata",
         "__share_group_state",
     ];
-    (is_internal || is_internal_topic(name) || OF_BROKERS.contains(&name))
+    (is_internal || is_internal_topic(name) || BROKER_TOPICS.contains(&name))
         .then_some("it is internal to the source's brokers")
 }
 
@@ -74,7 +74,7 @@ impl SourceSettings {
     ///
     /// # Errors
     /// The reason why the topic cannot be mirrored.
-    pub fn of(entries: &[DescribeConfigsResourceResult]) -> Result<Self, String> {
+    pub fn from_entries(entries: &[DescribeConfigsResourceResult]) -> Result<Self, String> {
         let mut settings = Self::default();
         for entry in entries {
             let (name, Some(value)) = (&entry.name, &entry.value) else {
@@ -137,10 +137,10 @@ mod tests {
             entry("vendor.own", "x", 1),
             entry("vendor.default", "x", 5),
         ];
-        let settings = SourceSettings::of(&entries).unwrap();
+        let settings = SourceSettings::from_entries(&entries).unwrap();
         assert_eq!(settings.copied.len(), 2);
         assert_eq!(settings.copied[1], ("retention.ms".into(), "-1".into()));
         assert_eq!(settings.unknown, ["vendor.own"]);
-        assert!(SourceSettings::of(&entries[1..]).is_err());
+        assert!(SourceSettings::from_entries(&entries[1..]).is_err());
     }
 }

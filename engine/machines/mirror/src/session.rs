@@ -31,7 +31,7 @@ pub struct FetchPosition {
 pub struct FetchSession {
     id: i32,
     epoch: i32,
-    wanted: BTreeMap<SourcePartition, FetchPosition>,
+    requested: BTreeMap<SourcePartition, FetchPosition>,
     /// What the broker's session has.
     sent: BTreeMap<SourcePartition, FetchPosition>,
     changed: BTreeSet<SourcePartition>,
@@ -44,19 +44,19 @@ pub struct FetchSession {
 impl FetchSession {
     /// Fetches a partition until a response has it. If it `is_new`, the next one has it even without
     /// records.
-    pub fn want(&mut self, partition: SourcePartition, position: FetchPosition, is_new: bool) {
+    pub fn add(&mut self, partition: SourcePartition, position: FetchPosition, is_new: bool) {
         if is_new {
             let name = Arc::clone(&partition.0);
             self.names.insert(position.topic_id, name);
             self.renewed.insert(partition.clone());
         }
         self.changed.insert(partition.clone());
-        self.wanted.insert(partition, position);
+        self.requested.insert(partition, position);
     }
 
     /// Stops fetching a partition.
     pub fn forget(&mut self, partition: &SourcePartition) {
-        self.wanted.remove(partition);
+        self.requested.remove(partition);
         self.changed.insert(partition.clone());
     }
 
@@ -79,23 +79,23 @@ impl FetchSession {
         if self.id == 0 {
             // A broker without sessions serves the partitions in order, so the last would starve.
             self.sent.clear();
-            changed = self.wanted.keys().cloned().collect();
+            changed = self.requested.keys().cloned().collect();
             let first = self.rounds % changed.len().max(1);
             changed.rotate_left(first);
             self.rounds += 1;
         }
         let renewed = std::mem::take(&mut self.renewed);
         for partition in changed {
-            let (wanted, sent) = (self.wanted.get(&partition), self.sent.get(&partition));
-            match (wanted.copied(), sent.copied()) {
-                (wanted, Some(sent)) if wanted.is_none() || renewed.contains(&partition) => {
+            let (requested, sent) = (self.requested.get(&partition), self.sent.get(&partition));
+            match (requested.copied(), sent.copied()) {
+                (requested, Some(sent)) if requested.is_none() || renewed.contains(&partition) => {
                     push_forgotten(&mut request, &partition, sent);
                     self.sent.remove(&partition);
-                    self.changed.extend(wanted.map(|_| partition));
+                    self.changed.extend(requested.map(|_| partition));
                 }
-                (Some(wanted), sent) if sent != Some(wanted) => {
-                    push_wanted(&mut request, &partition, wanted);
-                    self.sent.insert(partition, wanted);
+                (Some(requested), sent) if sent != Some(requested) => {
+                    push_requested(&mut request, &partition, requested);
+                    self.sent.insert(partition, requested);
                 }
                 _ => {}
             }
@@ -137,8 +137,8 @@ impl FetchSession {
             };
             for data in topic.partitions {
                 let partition = (Arc::clone(&name), data.partition_index);
-                let wanted = self.wanted.get(&partition);
-                if wanted.is_some() && wanted == self.sent.get(&partition) {
+                let requested = self.requested.get(&partition);
+                if requested.is_some() && requested == self.sent.get(&partition) {
                     self.forget(&partition);
                     results.push((partition, data));
                 }
@@ -148,7 +148,7 @@ impl FetchSession {
     }
 }
 
-fn push_wanted(request: &mut FetchRequest, (name, index): &SourcePartition, at: FetchPosition) {
+fn push_requested(request: &mut FetchRequest, (name, index): &SourcePartition, at: FetchPosition) {
     if request.topics.last().is_none_or(|it| it.topic != **name) {
         request.topics.push(FetchTopic {
             topic: name.to_string(),
@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    fn at(offset: u64) -> FetchPosition {
+    fn position(offset: u64) -> FetchPosition {
         FetchPosition {
             topic_id: TopicId([1; 16]),
             leader_epoch: 0,
@@ -194,10 +194,10 @@ mod tests {
     /// Returns the requested and the forgotten partitions.
     fn next(session: &mut FetchSession) -> (Vec<i32>, Vec<i32>) {
         let request = session.request(100, 100);
-        let wanted = request.topics.iter().flat_map(|it| &it.partitions);
+        let requested = request.topics.iter().flat_map(|it| &it.partitions);
         let forgotten = request.forgotten_topics_data.into_iter();
         (
-            wanted.map(|it| it.partition).collect(),
+            requested.map(|it| it.partition).collect(),
             forgotten.flat_map(|it| it.partitions).collect(),
         )
     }
@@ -222,7 +222,7 @@ mod tests {
 
     fn session_of(count: i32) -> FetchSession {
         let mut session = FetchSession::default();
-        (0..count).for_each(|index| session.want(("t".into(), index), at(0), true));
+        (0..count).for_each(|index| session.add(("t".into(), index), position(0), true));
         session
     }
 
@@ -231,8 +231,8 @@ mod tests {
         let mut session = session_of(4);
         assert_eq!(next(&mut session), (vec![0, 1, 2, 3], vec![]));
         assert_eq!(respond(&mut session, 7, &[0, 1, 2, 9]), 3);
-        session.want(("t".into(), 0), at(5), false);
-        session.want(("t".into(), 1), at(0), false);
+        session.add(("t".into(), 0), position(5), false);
+        session.add(("t".into(), 1), position(0), false);
         assert_eq!(next(&mut session), (vec![0], vec![2]));
     }
 
@@ -240,7 +240,7 @@ mod tests {
     fn a_response_for_an_earlier_position_is_dropped() {
         let mut session = session_of(1);
         next(&mut session);
-        session.want(("t".into(), 0), at(5), true);
+        session.add(("t".into(), 0), position(5), true);
         assert_eq!(respond(&mut session, 7, &[0]), 0);
         assert_eq!(next(&mut session), (vec![], vec![0]));
         assert_eq!(respond(&mut session, 7, &[]), 0);

@@ -34,16 +34,16 @@ impl LogView<'_> {
     /// Returns the offset below which this log has the same records as a log with `stored` epochs.
     pub(crate) fn common_end(&self, stored: &[EpochStart]) -> Offset {
         let mut end = self.end;
-        for theirs in stored.iter().rev() {
-            end = end.min(self.epochs.end_offset_for(theirs.epoch, self.end).1);
-            let ours = self.epochs.starts();
-            if ours
-                .binary_search_by_key(&theirs.epoch, |it| it.epoch)
+        for stored_start in stored.iter().rev() {
+            end = end.min(self.epochs.end_offset_for(stored_start.epoch, self.end).1);
+            let local_starts = self.epochs.starts();
+            if local_starts
+                .binary_search_by_key(&stored_start.epoch, |it| it.epoch)
                 .is_ok()
             {
                 break;
             }
-            end = end.min(theirs.start);
+            end = end.min(stored_start.start);
         }
         // Retention removes epochs, so nothing can be compared below the log start offset.
         end.max(self.start)

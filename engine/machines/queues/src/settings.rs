@@ -51,10 +51,10 @@ impl Context {
     }
 
     pub(crate) fn latest_backoff_end(&self) -> Timestamp {
-        let longest = match self.settings.backoff_ms {
+        let max_ms = match self.settings.backoff_ms {
             0 => 0,
             first => first.max(self.settings.backoff_max_ms),
         };
-        Timestamp(self.wall.0.saturating_add_unsigned(longest))
+        Timestamp(self.wall.0.saturating_add_unsigned(max_ms))
     }
 }

@@ -18,7 +18,7 @@ use crate::planted::{Planted, is_planted};
 use crate::{Entry, LogView, Progress, SharePartition, StateEpoch, StoredState};
 
 /// The log may grow to this multiple of the last checkpoint's size.
-const LOG_TO_STATE: usize = 3;
+const MAX_LOG_TO_STATE_RATIO: usize = 3;
 
 /// The share-partitions of all groups on one partition.
 #[derive(Debug, Default)]
@@ -205,7 +205,7 @@ impl ShareState {
         let limit = self
             .limits
             .log_bytes
-            .max(LOG_TO_STATE * self.checkpoint_bytes);
+            .max(MAX_LOG_TO_STATE_RATIO * self.checkpoint_bytes);
         if self.checkpoint.is_none() && self.log_bytes >= limit {
             (self.log_bytes, self.checkpoint_bytes) = (0, 0);
             entries.push(Entry::Epochs(self.epochs.clone()).encode());
@@ -298,15 +298,15 @@ impl ShareState {
             group,
             mut offset,
         } = self.checkpoint.take()?;
-        let mut room = self.limits.ranges;
+        let mut budget = self.limits.ranges;
         for (name, group) in self.groups.range(group..) {
             let rest = group
                 .partition
                 .iter()
                 .flat_map(|it| it.stored(offset..Offset(u64::MAX)));
-            let ranges: Vec<_> = rest.take(room).collect();
-            let is_full = ranges.len() == room;
-            room = room.saturating_sub(ranges.len() + 1);
+            let ranges: Vec<_> = rest.take(budget).collect();
+            let is_full = ranges.len() == budget;
+            budget = budget.saturating_sub(ranges.len() + 1);
             offset = ranges.last().map_or(offset, |(last, _)| last.end);
             let entry = group.entry(name, ranges).encode();
             self.checkpoint_bytes += entry.len();

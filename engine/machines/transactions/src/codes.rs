@@ -33,9 +33,9 @@ pub const fn code_for(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
     match api {
         Api::Produce => for_produce(version, code),
         Api::TxnOffsetCommit => for_offsets(version, code),
-        Api::InitProducerId if version < 4 => before_fenced(code),
+        Api::InitProducerId if version < 4 => without_producer_fenced(code),
         Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn if version < 2 => {
-            before_fenced(code)
+            without_producer_fenced(code)
         }
         Api::AddPartitionsToTxn if version == 4 && matches!(code, NOT_IN_TRANSACTION) => {
             ErrorCode::InvalidTxnState
@@ -45,7 +45,7 @@ pub const fn code_for(api: Api, version: i16, code: ErrorCode) -> ErrorCode {
 }
 
 /// Maps a code for versions that do not know `PRODUCER_FENCED`.
-const fn before_fenced(code: ErrorCode) -> ErrorCode {
+const fn without_producer_fenced(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         code => code,
@@ -62,7 +62,7 @@ const fn for_produce(version: i16, code: ErrorCode) -> ErrorCode {
         | ErrorCode::NotCoordinator
         | ErrorCode::BrokerNotAvailable
         | ErrorCode::RequestTimedOut => ErrorCode::NotEnoughReplicas,
-        code => before_fenced(code),
+        code => without_producer_fenced(code),
     }
 }
 
@@ -76,7 +76,7 @@ const fn for_offsets(version: i16, code: ErrorCode) -> ErrorCode {
         ErrorCode::BrokerNotAvailable | ErrorCode::RequestTimedOut => {
             ErrorCode::CoordinatorLoadInProgress
         }
-        code => before_fenced(code),
+        code => without_producer_fenced(code),
     };
     match code {
         ErrorCode::CoordinatorLoadInProgress if version <= 1 => ErrorCode::CoordinatorNotAvailable,

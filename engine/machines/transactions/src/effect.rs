@@ -13,7 +13,7 @@ pub enum Leader {
     /// The partition currently has no leader.
     None,
     /// The partition does not exist because its topic was deleted.
-    Gone,
+    Deleted,
 }
 
 /// The partition leaders, as the caller knows them at the time of an input.
@@ -70,7 +70,7 @@ pub enum Input {
     /// The result of a marker. The caller must report each marker exactly once, in bounded time. If
     /// the connection is lost, it reports no codes, and only once the marker can no longer be
     /// written, because in TV1 a late marker would end the next transaction.
-    MarkerAnswered {
+    MarkerResponse {
         /// The marker.
         marker: MarkerId,
         /// One code per partition, in the marker's order. Partitions without a code are retried.
@@ -108,7 +108,7 @@ pub enum Effect {
         /// The response.
         response: Response,
     },
-    /// Send these markers, and report each with [`Input::MarkerAnswered`].
+    /// Send these markers, and report each with [`Input::MarkerResponse`].
     SendMarkers {
         /// The broker that leads the partitions, which may be this one.
         to: BrokerId,
@@ -119,7 +119,7 @@ pub enum Effect {
     AllocateProducerIds,
     /// Log that this transaction stays open until another coordinator takes over, because a
     /// partition leader knows a newer producer or coordinator epoch.
-    GaveUp {
+    Abandoned {
         /// The transactional id.
         transactional_id: String,
         /// The leader's error code.

@@ -55,12 +55,12 @@ pub fn log(data: &[u8]) {
                 let (first, count) = (ProducerId(7), 9);
                 vec![Input::ProducerIds { first, count }]
             }
-            Effect::SendMarkers { markers, .. } => markers.iter().map(written).collect(),
+            Effect::SendMarkers { markers, .. } => markers.iter().map(marker_success).collect(),
             Effect::WakeAt(at) => {
                 now = now.max(at);
                 vec![Input::Tick]
             }
-            Effect::Respond { .. } | Effect::GaveUp { .. } | Effect::IdLimitReached { .. } => {
+            Effect::Respond { .. } | Effect::Abandoned { .. } | Effect::IdLimitReached { .. } => {
                 Vec::new()
             }
         };
@@ -70,9 +70,9 @@ pub fn log(data: &[u8]) {
     }
 }
 
-fn written(marker: &Marker) -> Input {
+fn marker_success(marker: &Marker) -> Input {
     let codes = marker.partitions.iter().map(|_| ErrorCode::None);
-    Input::MarkerAnswered {
+    Input::MarkerResponse {
         marker: marker.id,
         codes: codes.collect(),
     }

@@ -36,9 +36,10 @@ impl HeldRequests {
         if !self.0.iter().any(is_of) {
             return Vec::new();
         }
-        let all = std::mem::take(&mut self.0);
-        let (released, kept): (VecDeque<_>, VecDeque<_>) = all.into_iter().partition(is_of);
-        self.0 = kept;
+        let requests = std::mem::take(&mut self.0);
+        let (released, remaining): (VecDeque<_>, VecDeque<_>) =
+            requests.into_iter().partition(is_of);
+        self.0 = remaining;
         let released = released.into_iter();
         released.map(|held| (held.ticket, held.request)).collect()
     }

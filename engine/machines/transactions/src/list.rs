@@ -42,19 +42,19 @@ impl ListFilter {
         pattern: Option<&str>,
     ) -> Result<(Self, Vec<String>), ErrorCode> {
         let mut unknown = Vec::new();
-        let mut known = Vec::new();
+        let mut known_states = Vec::new();
         for name in states {
             let state = TransactionState::ALL
                 .into_iter()
                 .find(|state| state.name() == name);
-            known.extend(state);
+            known_states.extend(state);
             if state.is_none() && !NEVER_LISTED.contains(&name.as_str()) {
                 unknown.push(name.clone());
             }
         }
         let pattern = pattern.filter(|pattern| !pattern.is_empty());
         let filter = Self {
-            states: (!states.is_empty()).then_some(known),
+            states: (!states.is_empty()).then_some(known_states),
             producer_ids: producer_ids.iter().copied().map(ProducerId).collect(),
             open_for_ms: (open_for_ms >= 0).then_some(open_for_ms),
             pattern: pattern.map(compile).transpose()?,
@@ -126,8 +126,8 @@ fn compile(pattern: &str) -> Result<Regex, ErrorCode> {
     }
     // Compile the bare pattern first: unbalanced parentheses could otherwise escape the anchoring
     // group.
-    let whole = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    whole.map_err(|_| ErrorCode::InvalidRegularExpression)
+    let anchored = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
+    anchored.map_err(|_| ErrorCode::InvalidRegularExpression)
 }
 
 fn build(pattern: &str) -> Result<Regex, regex::Error> {

@@ -23,7 +23,7 @@ use crate::transaction::Transaction;
 use crate::{Effect, Leader, Leaders, Marker, MarkerId, Partitions};
 
 /// Backoff before all rejected markers are resent together.
-const RETRY_PAUSE_MS: i64 = 100;
+const RETRY_BACKOFF_MS: i64 = 100;
 
 /// A transactional id and some partitions of its transaction.
 type PendingPartitions = (String, Partitions);
@@ -50,12 +50,12 @@ pub(crate) struct MarkerResult {
     /// Partitions that must be retried.
     pub(crate) rejected: Partitions,
     /// The error that makes the coordinator abandon the transaction, if any.
-    pub(crate) given_up: Option<ErrorCode>,
+    pub(crate) fatal_error: Option<ErrorCode>,
 }
 
 impl Markers {
     /// Queues the marker of this id's transaction for these partitions.
-    pub(crate) fn need(&mut self, transactional_id: &str, partitions: &Partitions) {
+    pub(crate) fn enqueue(&mut self, transactional_id: &str, partitions: &Partitions) {
         self.ready
             .push((transactional_id.to_owned(), partitions.clone()));
     }
@@ -67,11 +67,11 @@ impl Markers {
         codes: &[ErrorCode],
     ) -> Option<MarkerResult> {
         let (transactional_id, partitions) = self.in_flight.remove(&marker)?;
-        let mut responded = MarkerResult {
+        let mut result = MarkerResult {
             transactional_id,
             done: Partitions::EMPTY,
             rejected: Partitions::EMPTY,
-            given_up: None,
+            fatal_error: None,
         };
         let codes = codes
             .iter()
@@ -80,27 +80,27 @@ impl Markers {
             .chain(std::iter::repeat(None));
         for ((topic, partition), code) in partitions.iter().zip(codes) {
             match code.map(classify) {
-                Some(Verdict::Done) => responded.done.insert(topic, partition),
-                Some(Verdict::GiveUp(code)) => {
-                    responded.given_up = Some(code);
-                    responded.rejected.insert(topic, partition)
+                Some(Verdict::Done) => result.done.insert(topic, partition),
+                Some(Verdict::Abandon(code)) => {
+                    result.fatal_error = Some(code);
+                    result.rejected.insert(topic, partition)
                 }
-                Some(Verdict::Again) | None => responded.rejected.insert(topic, partition),
+                Some(Verdict::Retry) | None => result.rejected.insert(topic, partition),
             };
         }
-        Some(responded)
+        Some(result)
     }
 
     /// Schedules these partitions for a retry after the backoff.
     pub(crate) fn retry(&mut self, now: Timestamp, share: PendingPartitions) {
         if !share.1.is_empty() {
             self.rejected.push(share);
-            self.retry_at.get_or_insert(after(now, RETRY_PAUSE_MS));
+            self.retry_at.get_or_insert(after(now, RETRY_BACKOFF_MS));
         }
     }
 
     /// Stops sending markers for this id.
-    pub(crate) fn give_up(&mut self, transactional_id: &str) {
+    pub(crate) fn abandon(&mut self, transactional_id: &str) {
         for shares in [&mut self.ready, &mut self.rejected, &mut self.leaderless] {
             shares.retain(|(id, _)| id != transactional_id);
         }
@@ -133,7 +133,7 @@ impl Markers {
         effects: &mut Vec<Effect>,
     ) -> Vec<PendingPartitions> {
         let mut by_broker: BTreeMap<BrokerId, Vec<Marker>> = BTreeMap::new();
-        let mut gone = Vec::new();
+        let mut deleted = Vec::new();
         for (transactional_id, partitions) in std::mem::take(&mut self.ready) {
             let Some(transaction) = transactions.get(&transactional_id) else {
                 continue;
@@ -142,7 +142,7 @@ impl Markers {
                 continue;
             };
             let split = split(&partitions, leaders);
-            for (to, partitions) in split.led {
+            for (to, partitions) in split.by_leader {
                 let id = MarkerId(self.next);
                 self.next += 1;
                 self.in_flight
@@ -160,13 +160,13 @@ impl Markers {
                 self.leaderless
                     .push((transactional_id.clone(), split.leaderless));
             }
-            if !split.gone.is_empty() {
-                gone.push((transactional_id, split.gone));
+            if !split.deleted.is_empty() {
+                deleted.push((transactional_id, split.deleted));
             }
         }
         let sent = by_broker.into_iter();
         effects.extend(sent.map(|(to, markers)| Effect::SendMarkers { to, markers }));
-        gone
+        deleted
     }
 
     fn retry_rejected(&mut self) {
@@ -177,18 +177,18 @@ impl Markers {
 
 #[derive(Default)]
 struct Split {
-    led: BTreeMap<BrokerId, Partitions>,
+    by_leader: BTreeMap<BrokerId, Partitions>,
     leaderless: Partitions,
-    gone: Partitions,
+    deleted: Partitions,
 }
 
 fn split(partitions: &Partitions, leaders: &dyn Leaders) -> Split {
     let mut split = Split::default();
     for (topic, partition) in partitions.iter() {
         let share = match leaders.leader(topic, partition) {
-            Leader::At(broker) => split.led.entry(broker).or_default(),
+            Leader::At(broker) => split.by_leader.entry(broker).or_default(),
             Leader::None => &mut split.leaderless,
-            Leader::Gone => &mut split.gone,
+            Leader::Deleted => &mut split.deleted,
         };
         share.insert(topic, partition);
     }
@@ -197,8 +197,8 @@ fn split(partitions: &Partitions, leaders: &dyn Leaders) -> Split {
 
 enum Verdict {
     Done,
-    Again,
-    GiveUp(ErrorCode),
+    Retry,
+    Abandon(ErrorCode),
 }
 
 fn classify(code: ErrorCode) -> Verdict {
@@ -207,11 +207,11 @@ fn classify(code: ErrorCode) -> Verdict {
         | ErrorCode::UnsupportedVersion
         | ErrorCode::UnsupportedForMessageFormat => Verdict::Done,
         ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
-            Verdict::GiveUp(code)
+            Verdict::Abandon(code)
         }
         _ if is_planted(Planted::RefusedMarkerIsDone) => Verdict::Done,
         // Retry unexpected errors too, because a transaction that never ends blocks all
         // `read_committed` consumers.
-        _ => Verdict::Again,
+        _ => Verdict::Retry,
     }
 }

@@ -3,7 +3,7 @@
 
 millrace_model::planted_faults! {
     /// Responses are sent before their records are durable.
-    AnswerBeforeWritten,
+    ResponseBeforeWrite,
     /// A marker that the leader rejected counts as written.
     RefusedMarkerIsDone,
     /// Markers are sent before the transaction's outcome is durable.

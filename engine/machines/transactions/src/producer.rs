@@ -9,7 +9,7 @@ use crate::Effect;
 const LAST_EPOCH: i16 = i16::MAX - 1;
 
 /// More ids are requested when only this many remain. If they run out, clients must retry.
-const LOW_WATER: u32 = 100;
+const REFILL_THRESHOLD: u32 = 100;
 
 /// A producer id and epoch. For one id, a higher epoch fences the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +46,7 @@ impl Producer {
     }
 
     /// Returns whether the epoch may be given to a client.
-    pub(crate) const fn can_be_given(self) -> bool {
+    pub(crate) const fn is_assignable(self) -> bool {
         self.epoch.0 <= LAST_EPOCH
     }
 }
@@ -55,33 +55,33 @@ impl Producer {
 #[derive(Debug, Default)]
 pub(crate) struct ProducerIds {
     next: i64,
-    left: u32,
+    remaining: u32,
     /// A transactional ID with a lower producer ID gets a new one when it is initialized.
     pub(crate) lowest: i64,
-    is_wanted: bool,
+    needs_refill: bool,
     is_requested: bool,
 }
 
 impl ProducerIds {
     /// Returns an unused id, or `None` if the block is empty.
     pub(crate) fn take(&mut self) -> Option<ProducerId> {
-        self.is_wanted |= self.left <= LOW_WATER;
-        self.left = self.left.checked_sub(1)?;
+        self.needs_refill |= self.remaining <= REFILL_THRESHOLD;
+        self.remaining = self.remaining.checked_sub(1)?;
         let id = ProducerId(self.next);
         self.next += 1;
         Some(id)
     }
 
     /// Marks a refill as needed.
-    pub(crate) const fn want(&mut self) {
-        self.is_wanted = true;
+    pub(crate) const fn mark_refill_needed(&mut self) {
+        self.needs_refill = true;
     }
 
     /// Installs a new block. The rest of the old block is discarded, because ids are plentiful.
     pub(crate) const fn refill(&mut self, first: ProducerId, count: u32) {
         self.is_requested = false;
         if count > 0 {
-            (self.next, self.left) = (first.0, count);
+            (self.next, self.remaining) = (first.0, count);
         }
     }
 
@@ -89,14 +89,14 @@ impl ProducerIds {
     pub(crate) const fn skip_below(&mut self, lowest: ProducerId) {
         self.lowest = lowest.0;
         if self.next < lowest.0 {
-            self.left = 0;
+            self.remaining = 0;
         }
     }
 
     /// Requests a refill if one is needed and none is pending.
     pub(crate) fn request_refill(&mut self, effects: &mut Vec<Effect>) {
-        if self.is_wanted && !self.is_requested {
-            (self.is_wanted, self.is_requested) = (false, true);
+        if self.needs_refill && !self.is_requested {
+            (self.needs_refill, self.is_requested) = (false, true);
             effects.push(Effect::AllocateProducerIds);
         }
     }

@@ -46,7 +46,7 @@ const LAST_EPOCH_TAG: u32 = 10_000;
 
 /// Upper bound on the size of a record and its batch, excluding the id, the topics and the
 /// partitions.
-const FIELDS: usize = 256;
+const MAX_FIXED_BYTES: usize = 256;
 /// Upper bound on a topic's length prefixes and tagged fields.
 const TOPIC_FIELDS: usize = 16;
 
@@ -197,12 +197,12 @@ impl TransactionValue {
         }
         value.tagged(|tag, mut content| {
             match tag {
-                PREVIOUS_ID_TAG => decoded.previous_id = some_id(content.i64()?),
-                NEXT_ID_TAG => decoded.next_id = some_id(content.i64()?),
+                PREVIOUS_ID_TAG => decoded.previous_id = optional_id(content.i64()?),
+                NEXT_ID_TAG => decoded.next_id = optional_id(content.i64()?),
                 FLOW_TAG if content.i16()? >= i16::from(Flow::Tv2.number()) => {
                     decoded.flow = Flow::Tv2;
                 }
-                LAST_EPOCH_TAG => decoded.last_epoch = some_epoch(content.i16()?),
+                LAST_EPOCH_TAG => decoded.last_epoch = optional_epoch(content.i16()?),
                 _ => {}
             }
             Ok(())
@@ -218,18 +218,18 @@ fn decode_partitions(value: &mut Reader<'_>) -> Result<Partitions, RecordError> 
         value.end()?;
         Ok((topic, partitions))
     })?;
-    let each = topics.iter().flat_map(|(topic, partitions)| {
+    let pairs = topics.iter().flat_map(|(topic, partitions)| {
         let partitions = partitions.iter();
         partitions.map(move |partition| (topic, *partition))
     });
-    Ok(each.collect())
+    Ok(pairs.collect())
 }
 
-fn some_id(id: i64) -> Option<ProducerId> {
+fn optional_id(id: i64) -> Option<ProducerId> {
     (id >= 0).then_some(ProducerId(id))
 }
 
-fn some_epoch(epoch: i16) -> Option<ProducerEpoch> {
+fn optional_epoch(epoch: i16) -> Option<ProducerEpoch> {
     (epoch >= 0).then_some(ProducerEpoch(epoch))
 }
 
@@ -238,7 +238,7 @@ pub(crate) fn max_bytes(transactional_id: &str, partitions: &Partitions) -> usiz
     let topics = partitions.topics().map(|(topic, partitions)| {
         TOPIC_FIELDS + topic.len() + partitions.len() * size_of::<i32>()
     });
-    FIELDS + transactional_id.len() + topics.sum::<usize>()
+    MAX_FIXED_BYTES + transactional_id.len() + topics.sum::<usize>()
 }
 
 #[cfg(test)]

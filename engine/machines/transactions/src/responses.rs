@@ -72,7 +72,7 @@ impl TransactionResponses {
         effects: &mut Vec<Effect>,
     ) {
         match write.and_then(|write| self.find(write)) {
-            Some(in_flight) if !is_planted(Planted::AnswerBeforeWritten) => {
+            Some(in_flight) if !is_planted(Planted::ResponseBeforeWrite) => {
                 in_flight.responses.push((ticket, response));
             }
             _ => self.respond(ticket, response, effects),

@@ -64,8 +64,8 @@ impl Timers {
             true => self.expiry.or(Some(after(now, interval_ms))),
             false => None,
         };
-        let own = [self.timeouts, self.expiry];
-        let next = own.into_iter().chain(others).flatten().min();
+        let deadlines = [self.timeouts, self.expiry];
+        let next = deadlines.into_iter().chain(others).flatten().min();
         if let Some(next) = next
             && self.requested_tick.is_none_or(|requested| next < requested)
         {

@@ -113,9 +113,15 @@ fn later_versions_are_skipped_and_corruption_is_an_error() {
     let settings = TransactionSettings::default();
     let mut coordinator = Coordinator::new(settings, LeaderEpoch(1));
     let (key, value) = (bytes(KEY), bytes(VALUE_1));
-    let later = |version: u8, bytes: &[u8]| [&[0, version], &bytes[2..]].concat();
-    assert_eq!(coordinator.replay(&later(1, &key), Some(&value)), Ok(()));
-    assert_eq!(coordinator.replay(&key, Some(&later(2, &value))), Ok(()));
+    let with_version = |version: u8, bytes: &[u8]| [&[0, version], &bytes[2..]].concat();
+    assert_eq!(
+        coordinator.replay(&with_version(1, &key), Some(&value)),
+        Ok(())
+    );
+    assert_eq!(
+        coordinator.replay(&key, Some(&with_version(2, &value))),
+        Ok(())
+    );
     assert_eq!(coordinator.ids(), 0);
     for len in 0..value.len() {
         let cut = coordinator.replay(&key, Some(&value[..len]));

@@ -15,7 +15,7 @@ use millrace_transactions::{
 };
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static ALLOCATOR: Counting = Counting;
 
 const IDS: usize = 10_000;
 const OPEN: usize = 1_000;
@@ -90,7 +90,11 @@ fn an_id_takes_less_than_a_kibibyte_and_no_timer() {
             assert_eq!(added, Response::Added);
         }
     }
-    let held = usize::try_from(live_bytes() - before).unwrap();
-    assert!(held < IDS * MAX_BYTES, "{} bytes for each id", held / IDS);
+    let allocated = usize::try_from(live_bytes() - before).unwrap();
+    assert!(
+        allocated < IDS * MAX_BYTES,
+        "{} bytes for each id",
+        allocated / IDS
+    );
     assert!(shell.timers <= 2, "{} timers", shell.timers);
 }

@@ -31,7 +31,7 @@ use millrace_transactions::{
 };
 use shell::{Shell, end, join, producer};
 
-fn play(name: &str) {
+fn run_script(name: &str) {
     let mut shell = Shell::new(TransactionVersion::Tv2);
     shell.holds_markers = true;
     script::play(env!("CARGO_MANIFEST_DIR"), name, shell);
@@ -48,7 +48,7 @@ impl Scripted for Shell {
 
 fn run(shell: &mut Shell, words: &[&str]) {
     let (now, words) = words.split_first().unwrap();
-    shell.pass(now.parse::<i64>().unwrap() - shell.now);
+    shell.advance(now.parse::<i64>().unwrap() - shell.now);
     let number = |word: &str| word.parse::<u64>().unwrap();
     match words {
         ["settings", changes @ ..] => {
@@ -73,7 +73,7 @@ fn run(shell: &mut Shell, words: &[&str]) {
                 let (partition, leader) = change.split_once('=').unwrap();
                 let leader = match leader {
                     "none" => Leader::None,
-                    "gone" => Leader::Gone,
+                    "gone" => Leader::Deleted,
                     broker => Leader::At(BrokerId(broker.parse().unwrap())),
                 };
                 let (topic, partition) = self::partition(partition);
@@ -103,22 +103,22 @@ fn request(verb: &str, words: &[&str]) -> Request {
     };
     match (verb, words) {
         ("init", [id, rest @ ..]) => {
-            let given = rest.iter().find(|word| word.contains('/'));
+            let claimed = rest.iter().find(|word| word.contains('/'));
             Request::Init(InitProducer {
                 transactional_id: Some((*id).to_owned()),
                 timeout_ms: value("timeout").unwrap_or("60000").parse().unwrap(),
-                producer: given.map_or(Producer::NONE, |given| parse_producer(given)),
+                producer: claimed.map_or(Producer::NONE, |claimed| parse_producer(claimed)),
             })
         }
-        ("add" | "verify", [id, by, partitions @ ..]) => {
+        ("add" | "verify", [id, sender, partitions @ ..]) => {
             let partitions: Vec<(&str, u32)> = partitions.iter().map(|it| partition(it)).collect();
-            let request = join(id, parse_producer(by), &partitions);
+            let request = join(id, parse_producer(sender), &partitions);
             match verb {
                 "add" => Request::Add(request),
                 _ => Request::Verify(request),
             }
         }
-        ("end", [id, by, outcome, flow]) => {
+        ("end", [id, sender, outcome, flow]) => {
             let outcome = match *outcome {
                 "commit" => Outcome::Commit,
                 _ => Outcome::Abort,
@@ -127,7 +127,7 @@ fn request(verb: &str, words: &[&str]) -> Request {
                 "tv1" => Flow::Tv1,
                 _ => Flow::Tv2,
             };
-            end(id, parse_producer(by), outcome, flow)
+            end(id, parse_producer(sender), outcome, flow)
         }
         ("list", _) => {
             let states = value("states").unwrap_or_default().split(',');
@@ -191,7 +191,7 @@ macro_rules! scripts {
         $(
             #[test]
             fn $name() {
-                play(concat!(stringify!($name), ".txt"));
+                run_script(concat!(stringify!($name), ".txt"));
             }
         )*
     };

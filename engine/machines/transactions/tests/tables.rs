@@ -70,16 +70,16 @@ fn check_ends(flow: Flow, is_repeat: bool, expected: [(TransactionState, [ErrorC
     for (from, codes) in expected {
         for (outcome, expected) in [Outcome::Commit, Outcome::Abort].into_iter().zip(codes) {
             let (mut shell, now) = at(from, flow);
-            let by = match is_repeat {
+            let sender = match is_repeat {
                 true => producer(now.id.0, now.epoch.0 - 1),
                 false => now,
             };
-            let response = shell.call(end(ID, by, outcome, flow));
+            let response = shell.call(end(ID, sender, outcome, flow));
             let cell = format!("{from:?} {flow:?} {outcome:?} repeat: {is_repeat}");
             assert_eq!(code(&response), expected, "{cell}");
             if let Response::Ended(next) = response {
-                let bumps = flow == Flow::Tv2 && !is_repeat;
-                let epoch = now.epoch.0 + i16::from(bumps);
+                let bumps_epoch = flow == Flow::Tv2 && !is_repeat;
+                let epoch = now.epoch.0 + i16::from(bumps_epoch);
                 assert_eq!(next, producer(now.id.0, epoch), "{cell}");
             } else {
                 assert_eq!(state(&mut shell), from, "{cell}: a refusal changes nothing");
@@ -132,7 +132,7 @@ fn retried_end_txn_in_tv2() {
 fn end_txn_from_another_producer() {
     for flow in [Flow::Tv1, Flow::Tv2] {
         let (mut shell, now) = at(TransactionState::Ongoing, flow);
-        for (by, expected) in [
+        for (sender, expected) in [
             (
                 producer(now.id.0 + 1, now.epoch.0),
                 ErrorCode::InvalidProducerIdMapping,
@@ -141,7 +141,7 @@ fn end_txn_from_another_producer() {
             (producer(now.id.0, now.epoch.0 - 1), FENCED),
         ] {
             for outcome in [Outcome::Commit, Outcome::Abort] {
-                assert_eq!(code(&shell.call(end(ID, by, outcome, flow))), expected);
+                assert_eq!(code(&shell.call(end(ID, sender, outcome, flow))), expected);
             }
         }
         let unknown = shell.call(end("other", now, Outcome::Commit, flow));
@@ -213,7 +213,7 @@ fn invalid_init_producer_id_is_rejected_in_every_state() {
 #[test]
 fn new_producers_start_at_epoch_0() {
     let mut shell = Shell::new(TransactionVersion::Tv2);
-    let mut seen = Vec::new();
+    let mut observed = Vec::new();
     for request in [
         init_as(None, 0, Producer::NONE),
         init_as(None, 0, Producer::NONE),
@@ -224,8 +224,8 @@ fn new_producers_start_at_epoch_0() {
         let Response::Initialized(it) = shell.call(request) else {
             panic!("it begins");
         };
-        assert!(it.epoch.0 == 0 && !seen.contains(&it.id));
-        seen.push(it.id);
+        assert!(it.epoch.0 == 0 && !observed.contains(&it.id));
+        observed.push(it.id);
     }
 }
 
@@ -236,8 +236,8 @@ fn init_producer_id_waits_for_pending_transitions() {
         TransactionState::PrepareAbort,
     ] {
         let (mut shell, now) = at(from, Flow::Tv2);
-        for given in [Producer::NONE, now, producer(1, 1)] {
-            assert_eq!(code(&shell.call(init(ID, given))), CONCURRENT);
+        for claimed in [Producer::NONE, now, producer(1, 1)] {
+            assert_eq!(code(&shell.call(init(ID, claimed))), CONCURRENT);
         }
     }
     let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
@@ -254,7 +254,8 @@ fn init_producer_id_after_a_transaction() {
         TransactionState::CompleteCommit,
         TransactionState::CompleteAbort,
     ] {
-        let next = |by: i16| move |now: Producer| producer(now.id.0, now.epoch.0 + by);
+        let next =
+            |increment: i16| move |now: Producer| producer(now.id.0, now.epoch.0 + increment);
         // Initialize without a producer, then with one, then retry. A failover changes nothing.
         for fails_over in [false, true] {
             let (mut shell, now) = at(from, Flow::Tv2);
@@ -307,13 +308,13 @@ fn init_producer_id_during_a_transaction() {
         assert_eq!(code(&shell.call(init(ID, Producer::NONE))), CONCURRENT);
         assert_eq!(state(&mut shell), TransactionState::CompleteAbort);
         assert_eq!(code(&shell.call(init(ID, now))), FENCED);
-        let taken = initialized(&mut shell, ID, Producer::NONE);
-        assert_eq!(taken, producer(now.id.0, now.epoch.0 + 2));
+        let successor = initialized(&mut shell, ID, Producer::NONE);
+        assert_eq!(successor, producer(now.id.0, now.epoch.0 + 2));
         // The current producer requests and receives a new epoch.
         let (mut shell, ..) = opened();
         assert_eq!(code(&shell.call(init(ID, now))), CONCURRENT);
-        let again = initialized(&mut shell, ID, now);
-        assert_eq!(again, producer(now.id.0, now.epoch.0 + 1));
+        let retried = initialized(&mut shell, ID, now);
+        assert_eq!(retried, producer(now.id.0, now.epoch.0 + 1));
         // A producer that was fenced long ago has no effect.
         let (mut shell, ..) = opened();
         assert_eq!(code(&shell.call(init(ID, long_fenced))), FENCED);
@@ -387,7 +388,7 @@ fn epoch_exhaustion_changes_the_producer_id() {
             let mut it = shell();
             it.call(Request::Add(join(ID, last, &[("t", 0)])));
             it.holds_markers = true;
-            it.pass(61_000);
+            it.advance(61_000);
             if fails_over {
                 it.fail_over();
             }
@@ -444,8 +445,8 @@ fn error_codes_by_version() {
 #[test]
 fn unencodable_partitions_are_rejected() {
     let (mut shell, now) = at(TransactionState::Empty, Flow::Tv2);
-    let long = "t".repeat(32_768);
-    for partition in [("t", 1 << 31), (long.as_str(), 0)] {
+    let too_long = "t".repeat(32_768);
+    for partition in [("t", 1 << 31), (too_long.as_str(), 0)] {
         let response = shell.call(Request::Add(join(ID, now, &[partition])));
         assert_eq!(code(&response), ErrorCode::InvalidRequest);
     }

@@ -89,7 +89,7 @@ pub(super) async fn restore(
     intent: Intent,
 ) -> Result<RestoreReport, Rejection> {
     let bucket = &*shard.tiering().require_bucket()?;
-    let nothing = || invalid("the store holds no other cluster; check remote.storage.url");
+    let no_cluster_error = || invalid("the store holds no other cluster; check remote.storage.url");
     let found: Option<StoreRecord> = match document::read(bucket, keys::STORE).await {
         Err(StoreError::Rejected(reason)) if is_damage(&reason) => {
             return Err(invalid(format!(
@@ -100,17 +100,17 @@ pub(super) async fn restore(
     };
     let mut store = match found.clone() {
         Some(store) => store,
-        None => infer_store(bucket).await?.ok_or_else(nothing)?,
+        None => infer_store(bucket).await?.ok_or_else(no_cluster_error)?,
     };
-    let is_ours = store.founding == shard.tiering().founding_id()?.to_string();
-    let stored: Option<RestorePlan> = match is_ours {
+    let is_own_store = store.founding == shard.tiering().founding_id()?.to_string();
+    let stored: Option<RestorePlan> = match is_own_store {
         true => document::read(bucket, &RestorePlan::key(store.generation)).await?,
         false => None,
     };
     let source = stored.as_ref().map(|it| it.source).or(store.restoring);
     let source = source
-        .or((!is_ours).then_some(store.generation))
-        .ok_or_else(nothing)?;
+        .or((!is_own_store).then_some(store.generation))
+        .ok_or_else(no_cluster_error)?;
     let mut snapshots = Snapshots::read(bucket, source).await?;
     let plan = match stored {
         Some(plan) => plan,
@@ -118,7 +118,7 @@ pub(super) async fn restore(
             let mut plan =
                 RestorePlan::select(shard, &snapshots.metadata, &target.topics, None).await?;
             check(shard, &snapshots, &plan).await?;
-            if intent == Intent::Rehearse {
+            if intent == Intent::ValidateOnly {
                 plan.load_heads(shard, None).await?;
                 plan
             } else {
@@ -143,7 +143,7 @@ pub(super) async fn restore(
         topics: plan.topics.len(),
         ..snapshots.summary()
     };
-    if intent == Intent::Make {
+    if intent == Intent::Apply {
         if store.restoring.is_some() {
             Box::pin(load(shard, store, snapshots, &plan))
                 .await

@@ -17,7 +17,7 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::document::StoreError;
 use millrace_tier::{Bucket, Owner, Priority, keys, load_head, purge, tombstone};
 
-use super::{Backups, RETRY_PAUSE, Task, heads, is_responsible, report, try_all};
+use super::{Backups, MAX_RETRY_BACKOFF, Task, heads, is_responsible, report, try_all};
 
 /// Bounds the delay after a jump of the clock.
 const MAX_PAUSE: Duration = Duration::from_secs(3_600);
@@ -37,7 +37,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             .tiering()
             .settings()
             .snapshot_interval
-            .min(RETRY_PAUSE);
+            .min(MAX_RETRY_BACKOFF);
         let (mut result, mut pauses) = (Ok(()), Vec::new());
         for topic in cluster.deleted_topics() {
             let due = purge_time(&shard, topic).or_else(|| second.get(&topic.id).copied());
@@ -110,8 +110,8 @@ async fn advance(
             try_all(partitions.map(|it| purge(bucket, it, topic.epoch)))
                 .await
                 .map_err(StoreError::from)?;
-            let again = after(clock::timestamp(), shard.tiering().settings().trash_grace);
-            if second.insert(topic.id, again).is_none() {
+            let second_pass_at = after(clock::timestamp(), shard.tiering().settings().trash_grace);
+            if second.insert(topic.id, second_pass_at).is_none() {
                 return Ok(());
             }
             bucket

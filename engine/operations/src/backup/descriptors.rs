@@ -50,14 +50,14 @@ impl Descriptors {
                 result => Ok((id, result)),
             }
         };
-        let mut all = Self::default();
+        let mut descriptors = Self::default();
         for (id, result) in try_all(ids.into_iter().map(&read)).await? {
             match result {
-                Ok(descriptor) => all.topics.extend(descriptor.map(|it| (id, it))),
-                Err(error) => all.damaged.extend([(id, error.to_string())]),
+                Ok(descriptor) => descriptors.topics.extend(descriptor.map(|it| (id, it))),
+                Err(error) => descriptors.damaged.extend([(id, error.to_string())]),
             }
         }
-        Ok(all)
+        Ok(descriptors)
     }
 }
 

@@ -171,7 +171,7 @@ fn topics_of(cluster: &Cluster, defaults: &SettingValues) -> BTreeMap<String, To
     let live = live.map(|it| {
         (
             it.id.to_string(),
-            TopicRecord::of_live(it, defaults.clone()),
+            TopicRecord::describe_existing(it, defaults.clone()),
         )
     });
     let deleted = cluster.deleted_topics().map(|it| {

@@ -45,11 +45,11 @@ pub use requests::{authorize, handle_request, respond_json};
 const CONCURRENCY: usize = 64;
 
 /// The longest pause of a background task after a failure.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// A step of a restore is repeated for this long after its first failure, with this pause.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
-const RESTORE_PAUSE: Duration = Duration::from_millis(250);
+const RESTORE_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The state of the tasks.
 #[derive(Default)]
@@ -117,7 +117,7 @@ async fn write_snapshots(shard: Rc<Shard>) {
         let interval = shard.tiering().settings().snapshot_interval;
         match result {
             Ok(()) => sleep(interval).await,
-            Err(_) => or(changed, sleep(interval.min(RETRY_PAUSE))).await,
+            Err(_) => or(changed, sleep(interval.min(MAX_RETRY_BACKOFF))).await,
         }
     }
 }
@@ -190,7 +190,7 @@ async fn retry<T, E: Clone + Into<Rejection>, F: Future<Output = Result<T, E>>>(
                     && elapsed(*failed_at.get_or_insert_with(now)) < timeout => {}
             result => return result,
         }
-        sleep(RESTORE_PAUSE).await;
+        sleep(RESTORE_BACKOFF).await;
     }
 }
 

@@ -31,7 +31,7 @@ const GROUPS_PER_WARNING: usize = 100;
 
 /// How long a commit is repeated while its coordinator loads or learns of the restored topics.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
-const COMMIT_PAUSE: Duration = Duration::from_millis(100);
+const COMMIT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The contents of `cluster/<generation>/offsets/<partition>`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl OffsetsWriter {
                 || self
                     .0
                     .get(&log)
-                    .is_some_and(|(known, _)| *known == position)
+                    .is_some_and(|(last_position, _)| *last_position == position)
             {
                 continue;
             }
@@ -97,7 +97,11 @@ impl OffsetsWriter {
                 continue;
             };
             let digest = digest(&(epoch.0, &groups));
-            if self.0.remove(&log).is_none_or(|(_, known)| known != digest) {
+            if self
+                .0
+                .remove(&log)
+                .is_none_or(|(_, last_position)| last_position != digest)
+            {
                 let generation = match verified {
                     Some(generation) => generation,
                     None => *verified.insert(snapshot_generation(shard).await?),
@@ -161,11 +165,11 @@ pub(super) fn warnings(groups: &[GroupBackup]) -> Vec<String> {
                 .map(|it| format!("{text}: {}", it.join(", "))),
         )
     };
-    let repeating =
+    let repeat_warning =
         "these share groups start at the first record, and receive finished records again";
-    let skipping = "these groups may resume after records whose results were not uploaded; if a group writes to topics, reset it to a time before their last restored records";
-    let mut warnings = list(repeating, |it| !it.share_topics.is_empty());
-    warnings.extend(list(skipping, |it| {
+    let skip_warning = "these groups may resume after records whose results were not uploaded; if a group writes to topics, reset it to a time before their last restored records";
+    let mut warnings = list(repeat_warning, |it| !it.share_topics.is_empty());
+    warnings.extend(list(skip_warning, |it| {
         it.offsets.iter().any(|it| it.offset > 0)
     }));
     warnings
@@ -224,7 +228,7 @@ async fn rewind(shard: &Rc<Shard>, group: &str, plan: &TopicPlan) -> Result<(), 
             result => result.map(drop),
         }
     };
-    until_committed(group, attempt).await
+    retry_until_committed(group, attempt).await
 }
 
 async fn commit(
@@ -241,10 +245,10 @@ async fn commit(
                 .await
         }
     };
-    until_committed(&part.group, attempt).await
+    retry_until_committed(&part.group, attempt).await
 }
 
-async fn until_committed(
+async fn retry_until_committed(
     group: &str,
     attempt: impl AsyncFn() -> Result<(), Rejection>,
 ) -> Result<(), Rejection> {
@@ -265,7 +269,7 @@ async fn until_committed(
                 format!("cannot restore the offsets of group `{group}`: {reason}"),
             ));
         }
-        sleep(COMMIT_PAUSE).await;
+        sleep(COMMIT_BACKOFF).await;
     }
     Ok(())
 }

@@ -124,23 +124,24 @@ impl RestorePlan {
         owner: Option<Owner>,
     ) -> Result<(), Rejection> {
         let bucket = &*shard.tiering().require_bucket()?;
-        let all = self
+        let topics = self
             .topics
             .iter_mut()
             .chain(&mut self.deleted)
             .chain(&mut self.omitted);
-        let all = Vec::from_iter(
-            all.filter(|it| it.topic.was_tiered() && it.topic.state != TopicState::Purging),
+        let topics = Vec::from_iter(
+            topics.filter(|it| it.topic.was_tiered() && it.topic.state != TopicState::Purging),
         );
-        let logs = all
+        let logs = topics
             .iter()
             .flat_map(|it| heads::logs(it.id, it.topic.partitions));
         let mut results = try_all(logs.map(|log| heads::load(bucket, log, owner)))
             .await?
             .into_iter();
-        for plan in all {
-            let own = Vec::from_iter(results.by_ref().take(plan.topic.partitions as usize));
-            match plan.set_heads(own) {
+        for plan in topics {
+            let topic_results =
+                Vec::from_iter(results.by_ref().take(plan.topic.partitions as usize));
+            match plan.set_heads(topic_results) {
                 Ok(warnings) => self.warnings.extend(warnings),
                 Err(error) => self.warnings.push(format!(
                     "topic `{}` is not restored: {error}",
@@ -203,23 +204,23 @@ fn newest_first(
     snapshot: &MetadataSnapshot,
     stored: Descriptors,
 ) -> Result<Vec<(TopicId, TopicRecord)>, Rejection> {
-    let mut all: Vec<(Revision, TopicId, TopicRecord)> = Vec::new();
-    all.extend(
+    let mut definitions: Vec<(Revision, TopicId, TopicRecord)> = Vec::new();
+    definitions.extend(
         stored
             .topics
             .into_iter()
             .map(|(id, it)| (it.revision, id, it.topic)),
     );
     for (id, topic) in &snapshot.topics {
-        all.push((snapshot.revision, parse_id(id)?, topic.clone()));
+        definitions.push((snapshot.revision, parse_id(id)?, topic.clone()));
     }
-    all.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
+    definitions.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
     let later = stored
         .damaged
         .iter()
         .filter(|(_, reason)| !is_damage(reason));
     let mut seen = BTreeSet::from_iter(later.map(|(id, _)| *id));
-    Ok(all
+    Ok(definitions
         .into_iter()
         .filter_map(|(_, id, topic)| seen.insert(id).then_some((id, topic)))
         .collect())

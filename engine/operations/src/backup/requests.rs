@@ -46,7 +46,7 @@ enum RestoreResponse {
 
 /// Requires ALTER on the cluster, because a store holds the records of every topic.
 pub fn authorize(caller: &Caller<'_>) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)
+    caller.authorize(Operation::Alter, Resource::CLUSTER)
 }
 
 /// Like [`handle_request`], with the request and the response in JSON.
@@ -84,7 +84,9 @@ pub async fn handle_request(
         RestoreRequest::Report { job, from } => (job, from),
         RestoreRequest::Start { target, preview } => {
             let copy = target.clone();
-            let start = async move |shard: Rc<Shard>| start(&shard, copy, Intent::of(preview));
+            let start = async move |shard: Rc<Shard>| {
+                start(&shard, copy, Intent::from_validate_only(preview))
+            };
             let job = shard.on(ShardId(0), start).await??;
             if !preview {
                 audit(shard, caller, &target);
@@ -112,14 +114,14 @@ fn audit(shard: &Shard, caller: &Caller<'_>, target: &RestoreTarget) {
         &target.topic,
         target.new_name.as_ref().unwrap_or(&target.topic),
     );
-    let (message, what) = match &target.source {
+    let (message, subject) = match &target.source {
         Some(source) => (
             "read-only topic requested",
             format!("{name}: {stored} in {source}"),
         ),
         None => ("topic restore started", format!("{name}: {stored}")),
     };
-    caller.audit_change(message, Operation::Create, "topic", what);
+    caller.audit_change(message, Operation::Create, "topic", subject);
 }
 
 /// Starts a job, or joins an equal one that is running. Returns its ID.
@@ -168,7 +170,7 @@ async fn run(shard: Rc<Shard>, job: Rc<Job>) {
         }
     };
     match (job.result.get_or_init(|| result), job.intent) {
-        (_, Intent::Rehearse) => {}
+        (_, Intent::ValidateOnly) => {}
         (Ok(report), _) => millrace_log::info!(
             partitions = report.partitions.len(),
             "a restore has finished"
@@ -204,8 +206,8 @@ async fn page(shard: &Shard, id: u64, from: usize) -> Result<RestoreReport, Reje
     Ok(RestoreReport {
         job: id,
         state: match job.intent {
-            Intent::Make => RestoreState::Done,
-            Intent::Rehearse => RestoreState::Preview,
+            Intent::Apply => RestoreState::Done,
+            Intent::ValidateOnly => RestoreState::Preview,
         },
         cluster: report.cluster.clone(),
         partitions: report

@@ -217,7 +217,7 @@ pub(super) async fn restore(
     }
     let command = plan.command(&cluster, generation)?;
     cluster.apply(cluster.applied().next(), &command)?;
-    if intent == Intent::Make {
+    if intent == Intent::Apply {
         shard.require_feature_level(TIERED_STORAGE).await?;
         if let Some(command) = outdated {
             shard.controller().propose(command).await?;
@@ -272,7 +272,7 @@ pub(super) async fn until_ready(
     shard: &Shard,
     mut topics: Vec<&TopicPlan>,
 ) -> Result<(), Rejection> {
-    let (mut fewest, mut since) = (usize::MAX, now());
+    let (mut min_unready, mut since) = (usize::MAX, now());
     loop {
         let (cluster, mut waiting) = (shard.metadata().cluster().clone(), 0);
         topics.retain(|plan| {
@@ -285,8 +285,8 @@ pub(super) async fn until_ready(
         });
         if waiting == 0 {
             return Ok(());
-        } else if waiting < fewest {
-            (fewest, since) = (waiting, now());
+        } else if waiting < min_unready {
+            (min_unready, since) = (waiting, now());
         } else if elapsed(since) > READY_TIMEOUT {
             let message = format!(
                 "the topics were created, but {waiting} partitions are not ready; their brokers keep trying and log the cause"
@@ -333,7 +333,7 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
         &target.topic,
     );
     let requested = target.id.as_deref().map(parse_id).transpose()?;
-    let is_wanted = |id: &TopicId| requested.is_none_or(|it| it == *id);
+    let is_requested = |id: &TopicId| requested.is_none_or(|it| it == *id);
     let (cluster, is_own) = (shard.metadata().cluster().clone(), target.source.is_none());
     let is_known = |id: &TopicId| {
         is_own && (cluster.topic(*id).is_some() || cluster.deleted_topic(*id).is_some())
@@ -341,7 +341,7 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
     let ids = descriptors::ids(&*bucket)
         .await?
         .into_iter()
-        .filter(|id| is_wanted(id) && !is_known(id));
+        .filter(|id| is_requested(id) && !is_known(id));
     let stored = Descriptors::read(&*bucket, ids, None, RESTORE_TIMEOUT)
         .await?
         .topics
@@ -351,12 +351,12 @@ async fn find(shard: &Shard, target: &TopicTarget) -> Result<(TopicId, TopicReco
         .filter(|(_, it)| is_own || it.state == TopicState::Live);
     let deleted = cluster
         .deleted_topics()
-        .filter(|it| is_own && is_wanted(&it.id));
+        .filter(|it| is_own && is_requested(&it.id));
     let deleted = deleted.map(|it| (it.id, TopicRecord::of_deleted(it, SettingValues::new())));
     let is_match =
         |it: &TopicRecord| it.name == *name && it.is_tiered() && it.state != TopicState::Purging;
-    let mut found = stored.chain(deleted).filter(|(_, it)| is_match(it));
-    match (found.next(), found.next()) {
+    let mut matches = stored.chain(deleted).filter(|(_, it)| is_match(it));
+    match (matches.next(), matches.next()) {
         (Some((id, topic)), None) => match cluster.topic(id) {
             Some(other) => Err(Rejection::new(
                 ErrorCode::TopicAlreadyExists,

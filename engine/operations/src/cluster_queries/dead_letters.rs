@@ -28,7 +28,7 @@ use crate::operations::{Caller, groups};
 pub(super) const HEADER_PREFIX: &[u8] = b"__dlq.errors.";
 
 /// After this long, a request starts no more work and returns the position at which to continue.
-pub(super) const REQUEST_TIME: Duration = Duration::from_secs(1);
+pub(super) const REQUEST_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// Maximum letters per page.
 const PAGE_LETTERS: usize = 100;
@@ -95,7 +95,7 @@ impl ClusterQueries {
                 true => (partition, page.next),
                 false => (partition + 1, 0),
             };
-            if millrace_runtime::elapsed(started_at) > REQUEST_TIME {
+            if millrace_runtime::elapsed(started_at) > REQUEST_TIME_LIMIT {
                 break;
             }
         }
@@ -115,13 +115,13 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         group: &str,
     ) -> Result<String, Rejection> {
-        caller.may(Operation::Describe, Resource::group(group))?;
+        caller.authorize(Operation::Describe, Resource::group(group))?;
         let Some(topic) = self.shard.share_settings(group).dead_letter_topic else {
             let message =
                 "the group has no dead-letter topic; set errors.deadletterqueue.topic.name";
             return Err(Rejection::new(ErrorCode::InvalidConfig, message));
         };
-        caller.may(Operation::Read, Resource::topic(&topic))?;
+        caller.authorize(Operation::Read, Resource::topic(&topic))?;
         Ok(topic)
     }
 
@@ -139,7 +139,7 @@ impl ClusterQueries {
     /// Returns the partitions of a topic, which may not have been created yet.
     pub(super) fn logs(&self, topic: &str) -> Vec<LogId> {
         let cluster = self.shard.metadata().cluster();
-        let logs = cluster.topic_named(topic).into_iter().flat_map(|topic| {
+        let logs = cluster.topic_by_name(topic).into_iter().flat_map(|topic| {
             let partitions = (0..).map(PartitionId).take(topic.partitions.len());
             partitions.map(|partition| LogId {
                 topic: topic.id,

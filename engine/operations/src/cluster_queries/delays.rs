@@ -29,12 +29,12 @@ impl ClusterQueries {
     ) -> Result<(BTreeMap<String, DelayedRecords>, Vec<FailedBroker>), Rejection> {
         let (cluster, mut pace) = (self.shard.metadata().cluster().clone(), self.shard.pace());
         let empty = |it: &ClusterTopic| {
-            let is_wanted = topic.is_none_or(|name| *name == *it.name)
+            let is_requested = topic.is_none_or(|name| *name == *it.name)
                 && overrides(it, "delivery.delay.max.ms")
                 && topic_settings_of(&self.shard, it).delays()
                 && caller.can(Operation::Describe, Resource::topic(&it.name));
             let missing_partitions = u32::try_from(it.partitions.len()).unwrap_or(u32::MAX);
-            is_wanted.then(|| {
+            is_requested.then(|| {
                 (
                     it.name.to_string(),
                     DelayedRecords {
@@ -48,12 +48,12 @@ impl ClusterQueries {
         if totals.is_empty() {
             return Ok((totals, Vec::new()));
         }
-        let own = delays::list(&self.shard, caller, topic).await?;
+        let local = delays::list(&self.shard, caller, topic).await?;
         let query = ClusterQuery::Delays(topic.map(str::to_owned));
         let (others, failed) = self
-            .call_all::<Vec<PartitionDelays>>(caller, self.others(), &query)
+            .call_all::<Vec<PartitionDelays>>(caller, self.other_brokers(), &query)
             .await;
-        for partition in others.into_iter().flat_map(|(_, it)| it).chain(own) {
+        for partition in others.into_iter().flat_map(|(_, it)| it).chain(local) {
             if let Some(total) = totals.get_mut(&partition.topic) {
                 total.records += partition.records;
                 total.bytes += partition.bytes;

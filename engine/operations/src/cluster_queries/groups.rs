@@ -25,20 +25,20 @@ impl ClusterQueries {
         caller: &Caller<'_>,
     ) -> Result<(Vec<GroupSummary>, Vec<FailedBroker>), Rejection> {
         let (coordinators, mut failed_brokers) = self.coordinators();
-        let mut all = progress::all(&self.shard, caller).await?;
+        let mut groups = progress::all(&self.shard, caller).await?;
         let responses = self
             .call_all(caller, coordinators, &ClusterQuery::Groups)
             .await;
-        all.extend(
+        groups.extend(
             responses
                 .0
                 .into_iter()
                 .flat_map(|(_, response): (_, Vec<_>)| response),
         );
         failed_brokers.extend(responses.1);
-        let partitions = all.iter_mut().flat_map(|reading| &mut reading.places);
-        failed_brokers.extend(self.find_other_ends(caller, partitions).await);
-        Ok((all, failed_brokers))
+        let partitions = groups.iter_mut().flat_map(|reading| &mut reading.places);
+        failed_brokers.extend(self.find_remote_end_offsets(caller, partitions).await);
+        Ok((groups, failed_brokers))
     }
 
     /// Returns one group, its coordinator, and the brokers that did not report the end offsets of
@@ -54,13 +54,13 @@ impl ClusterQueries {
     ) -> Result<(GroupSummary, BrokerId, Vec<FailedBroker>), Rejection> {
         let coordinator = self.coordinator(caller, group).await?;
         let mut reading = match coordinator == self.shard.broker() {
-            true => progress::one(&self.shard, caller, group).await?,
+            true => progress::describe(&self.shard, caller, group).await?,
             false => {
                 let query = ClusterQuery::Group(group.to_owned());
                 self.call(caller, coordinator, &query).await?
             }
         };
-        let failed_brokers = self.find_other_ends(caller, reading.places.iter_mut());
+        let failed_brokers = self.find_remote_end_offsets(caller, reading.places.iter_mut());
         let failed_brokers = failed_brokers.await;
         Ok((reading, coordinator, failed_brokers))
     }
@@ -107,10 +107,10 @@ impl ClusterQueries {
 
     /// Returns the broker that coordinates a group, without creating the offsets topic.
     async fn coordinator(&self, caller: &Caller<'_>, group: &str) -> Result<BrokerId, Rejection> {
-        caller.may(Operation::Describe, Resource::group(group))?;
+        caller.authorize(Operation::Describe, Resource::group(group))?;
         let has_groups = {
             let cluster = self.shard.metadata().cluster();
-            cluster.topic_named(GROUP_OFFSETS_TOPIC).is_some()
+            cluster.topic_by_name(GROUP_OFFSETS_TOPIC).is_some()
         };
         if !has_groups {
             let message = format!("there is no group `{}`", group.escape_debug());
@@ -122,7 +122,7 @@ impl ClusterQueries {
     /// Returns the other brokers that coordinate groups.
     fn coordinators(&self) -> (Vec<BrokerId>, Vec<FailedBroker>) {
         let cluster = self.shard.metadata().cluster();
-        let Some(topic) = cluster.topic_named(GROUP_OFFSETS_TOPIC) else {
+        let Some(topic) = cluster.topic_by_name(GROUP_OFFSETS_TOPIC) else {
             return (Vec::new(), Vec::new());
         };
         let leaders = topic.partitions.iter().map(|partition| partition.leader);
@@ -132,7 +132,7 @@ impl ClusterQueries {
         let leaderless = leaders.contains(&None).then(|| FailedBroker {
             broker: self.shard.broker(),
             why: "some groups have no coordinator at present".to_owned(),
-            is_away: false,
+            is_unavailable: false,
         });
         let leaders = leaders.into_iter().flatten();
         let others = leaders.filter(|leader| *leader != self.shard.broker());
@@ -140,12 +140,12 @@ impl ClusterQueries {
     }
 
     /// Fills in the end offsets of partitions that have no replica on the coordinator's broker.
-    async fn find_other_ends<'a>(
+    async fn find_remote_end_offsets<'a>(
         self: &Rc<Self>,
         caller: &Caller<'_>,
         partitions: impl Iterator<Item = &'a mut PartitionProgress>,
     ) -> Vec<FailedBroker> {
-        let (mut here, mut by_broker) = (
+        let (mut local, mut by_broker) = (
             Vec::new(),
             HashMap::<_, Vec<&mut PartitionProgress>>::default(),
         );
@@ -153,14 +153,14 @@ impl ClusterQueries {
         for partition in partitions.filter(|partition| partition.end.is_none()) {
             pace.step().await;
             let log = progress::log_of(&self.shard, partition);
-            match log.map(|log| self.holder(log)) {
-                Some(Ok(None)) => here.push(partition),
+            match log.map(|log| self.remote_broker_for(log)) {
+                Some(Ok(None)) => local.push(partition),
                 Some(Ok(Some(broker))) => by_broker.entry(broker).or_default().push(partition),
                 _ => {}
             }
         }
-        if !here.is_empty() {
-            progress::find_ends(&self.shard, here.into_iter()).await;
+        if !local.is_empty() {
+            progress::find_ends(&self.shard, local.into_iter()).await;
         }
         let queries = by_broker.iter().map(|(broker, partitions)| {
             let partitions = partitions

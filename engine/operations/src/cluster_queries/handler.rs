@@ -19,7 +19,7 @@ use super::query::{
     AboutBroker, AboutTopic, ClusterQuery, OffsetResult, Part, Partition, QueryEnvelope,
     QueryResult, times,
 };
-use super::{QUICK, READ_TIMEOUT, redrive};
+use super::{QUICK_TIMEOUT, READ_TIMEOUT, redrive};
 use crate::coordinator::groups::backup;
 use crate::inter_broker::{Text, TypedRequest, json};
 use crate::observe;
@@ -30,13 +30,13 @@ use crate::operations::{
 };
 
 /// Maximum bytes of a record value per response.
-pub(super) const PART: usize = 1 << 20;
+pub(super) const MAX_PART_BYTES: usize = 1 << 20;
 
 /// Maximum topics per response. The largest ones are kept.
 const MAX_TOPICS: usize = 30_000;
 
 /// Maximum group partitions per response. Further groups are listed without their partitions.
-const MAX_PLACES: usize = 15_000;
+const MAX_GROUP_PARTITIONS: usize = 15_000;
 
 /// The listener name logged for forwarded queries.
 const LISTENER: &str = "HTTP";
@@ -49,7 +49,7 @@ impl TypedRequest for QueryEnvelope {
 
     fn timeout(&self) -> Duration {
         match self.question.is_quick() {
-            true => QUICK,
+            true => QUICK_TIMEOUT,
             false => READ_TIMEOUT,
         }
     }
@@ -74,7 +74,7 @@ async fn handle_request(shard: &Rc<Shard>, envelope: QueryEnvelope) -> String {
         address: envelope.address,
         protocol: Protocol::Http,
         listener: LISTENER,
-        permissions: rules.as_deref().map(Permissions::of),
+        permissions: rules.as_deref().map(Permissions::uncached),
         audit: shard.audit(),
     };
     match respond(shard, &caller, envelope.question).await {
@@ -92,30 +92,33 @@ async fn respond(
     query: ClusterQuery,
 ) -> Result<String, Rejection> {
     match query {
-        ClusterQuery::Broker => to_json(about(shard).await?),
+        ClusterQuery::Broker => to_json(broker_status(shard).await?),
         ClusterQuery::Topics => {
             let topics = topics(shard).await?;
             offload(topics.len(), move || to_json(topics)).await
         }
         ClusterQuery::Partitions(partitions) => {
             let logs = partitions.into_iter().map(LogId::from);
-            let found = figures::of_open(shard, logs.collect()).await?.into_iter();
-            let found = found.map(|(log, figures)| (Partition::from(log), figures));
-            to_json(found.collect::<Vec<_>>())
+            let results = figures::of_open(shard, logs.collect()).await?.into_iter();
+            let results = results.map(|(log, figures)| (Partition::from(log), figures));
+            to_json(results.collect::<Vec<_>>())
         }
         ClusterQuery::Groups => {
-            let all = progress::all(shard, caller).await?;
-            let places: usize = all.iter().map(|it| it.places.len()).sum();
-            offload(all.len() + places, move || to_json(with_few_places(all))).await
+            let items = progress::all(shard, caller).await?;
+            let partition_count: usize = items.iter().map(|it| it.places.len()).sum();
+            offload(items.len() + partition_count, move || {
+                to_json(limit_partitions(items))
+            })
+            .await
         }
         ClusterQuery::LagHistory => to_json(super::lag::samples(shard, caller).await?),
         ClusterQuery::Group(group) => {
-            let group = progress::one(shard, caller, &group).await?;
+            let group = progress::describe(shard, caller, &group).await?;
             offload(group.places.len() + group.size, move || to_json(group)).await
         }
-        ClusterQuery::Ends(mut places) => {
-            progress::find_ends(shard, places.iter_mut()).await;
-            offload(places.len(), move || to_json(places)).await
+        ClusterQuery::Ends(mut partition_count) => {
+            progress::find_ends(shard, partition_count.iter_mut()).await;
+            offload(partition_count.len(), move || to_json(partition_count)).await
         }
         ClusterQuery::PartitionEnds(partition) => {
             to_json(browse::ends(shard, caller, partition.into()).await?)
@@ -129,11 +132,11 @@ async fn respond(
             from,
         } => {
             let value = browse::value(shard, caller, partition.into(), offset).await?;
-            let whole = value.as_ref().map(bytes::Bytes::len);
+            let total_len = value.as_ref().map(bytes::Bytes::len);
             let value = value.unwrap_or_default();
-            let part = from.min(value.len())..from.saturating_add(PART).min(value.len());
+            let part = from.min(value.len())..from.saturating_add(MAX_PART_BYTES).min(value.len());
             to_json(Part {
-                whole,
+                whole: total_len,
                 bytes: BASE64_STANDARD.encode(&value[part]),
             })
         }
@@ -141,16 +144,16 @@ async fn respond(
             let queries = queries.into_iter();
             let queries = queries.map(|(log, position)| Ok((log.into(), (position, None))));
             let queries = queries.collect();
-            let found = records::find_offsets(shard, caller, Isolation::Committed, queries);
-            let found = found.await.into_iter().map(|found| match found {
-                Ok(found) => Ok(found.map(|found| found.offset.0)),
+            let results = records::find_offsets(shard, caller, Isolation::Committed, queries);
+            let results = results.await.into_iter().map(|results| match results {
+                Ok(results) => Ok(results.map(|results| results.offset.0)),
                 Err(Rejection { code, message }) => Err((code as i16, message)),
             });
-            to_json(found.collect::<Vec<OffsetResult>>())
+            to_json(results.collect::<Vec<OffsetResult>>())
         }
         ClusterQuery::Timeline(partitions, at) => {
             let logs = partitions.into_iter().map(LogId::from).collect();
-            to_json(timeline::of(shard, caller, logs, times(&at)).await)
+            to_json(timeline::find_offsets(shard, caller, logs, times(&at)).await)
         }
         ClusterQuery::Changes => to_json(shard.audit().recent_changes()),
         ClusterQuery::Commit(group, offsets) => {
@@ -161,8 +164,8 @@ async fn respond(
             to_json(open_transactions::list(shard, caller, &producers).await?)
         }
         ClusterQuery::Delays(topic) => {
-            let all = delays::list(shard, &as_broker(shard), topic.as_deref()).await?;
-            offload(all.len(), move || to_json(all)).await
+            let items = delays::list(shard, &as_broker(shard), topic.as_deref()).await?;
+            offload(items.len(), move || to_json(items)).await
         }
         ClusterQuery::StoredRecords(partition, from) => {
             let page = stored_records::read(shard, partition.into(), from).await?;
@@ -193,7 +196,7 @@ fn to_json(response: impl Serialize) -> Result<String, Rejection> {
 }
 
 /// Returns this broker's status.
-pub(super) async fn about(shard: &Rc<Shard>) -> Result<AboutBroker, Rejection> {
+pub(super) async fn broker_status(shard: &Rc<Shard>) -> Result<AboutBroker, Rejection> {
     let traffic = observe::traffic(shard).await?;
     let listeners = shard.config().kafka_listeners();
     let protocols = listeners.iter();
@@ -228,13 +231,13 @@ async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Rejection> {
     Ok(sums)
 }
 
-fn with_few_places(mut all: Vec<progress::GroupSummary>) -> Vec<progress::GroupSummary> {
+fn limit_partitions(mut groups: Vec<progress::GroupSummary>) -> Vec<progress::GroupSummary> {
     let mut partitions = 0;
-    for reading in &mut all {
+    for reading in &mut groups {
         partitions += reading.places.len();
-        if partitions > MAX_PLACES {
+        if partitions > MAX_GROUP_PARTITIONS {
             reading.places.clear();
         }
     }
-    all
+    groups
 }

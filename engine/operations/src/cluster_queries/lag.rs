@@ -49,7 +49,7 @@ struct Sample {
 }
 
 impl Service for LagHistory {
-    fn step_over(&self, shard: &Rc<Shard>, at_ms: u64) {
+    fn step_ended(&self, shard: &Rc<Shard>, at_ms: u64) {
         let from = Rc::clone(shard);
         let start = async move |shard: Rc<Shard>| {
             shard.spawn_background(Self::sample(Rc::clone(&shard), at_ms));
@@ -63,8 +63,8 @@ impl LagHistory {
     /// Takes the sample for `at_ms`, unless another shard has already requested it.
     async fn sample(shard: Rc<Shard>, at_ms: u64) {
         let history = shard.service::<Self>();
-        let is_taken = history.samples.borrow().iter().any(|it| it.at_ms == at_ms);
-        if is_taken || history.is_sampling.replace(true) {
+        let is_sampled = history.samples.borrow().iter().any(|it| it.at_ms == at_ms);
+        if is_sampled || history.is_sampling.replace(true) {
             return;
         }
         let groups = ClusterQueries::new(&shard).largest_lags().await;
@@ -86,16 +86,16 @@ pub(super) async fn samples(
     let copy = async |shard: Rc<Shard>| shard.service::<LagHistory>().samples.borrow().clone();
     let samples = shard.on(ShardId(0), copy).await?.into_iter();
     let oldest = system_ms().saturating_sub(STEPS as u64 * STEP_MS);
-    let (mut all, mut pace) = (LagSamples::new(), shard.pace());
+    let (mut lag_samples, mut pace) = (LagSamples::new(), shard.pace());
     for Sample { at_ms, groups } in samples.filter(|it| it.at_ms > oldest) {
         for (group, lag) in groups {
             if caller.can(Operation::Describe, Resource::group(&group)) {
-                all.entry(group).or_default().insert(at_ms, lag);
+                lag_samples.entry(group).or_default().insert(at_ms, lag);
             }
             pace.step().await;
         }
     }
-    Ok(all)
+    Ok(lag_samples)
 }
 
 impl ClusterQueries {
@@ -109,21 +109,22 @@ impl ClusterQueries {
         self: &Rc<Self>,
         caller: &Caller<'_>,
     ) -> Result<(LagSamples, Vec<FailedBroker>), Rejection> {
-        let mut all = samples(&self.shard, caller).await?;
-        let pending = self.call_all::<LagSamples>(caller, self.others(), &ClusterQuery::LagHistory);
+        let mut lag_samples = samples(&self.shard, caller).await?;
+        let pending =
+            self.call_all::<LagSamples>(caller, self.other_brokers(), &ClusterQuery::LagHistory);
         let (responses, failed) = pending.await;
         let mut pace = self.shard.pace();
         // A group has one coordinator at a time, so its samples are not added.
         for (group, samples) in responses.into_iter().flat_map(|(_, groups)| groups) {
             pace.steps(samples.len()).await;
-            all.entry(group).or_default().extend(samples);
+            lag_samples.entry(group).or_default().extend(samples);
         }
-        Ok((all, failed))
+        Ok((lag_samples, failed))
     }
 
     async fn largest_lags(self: &Rc<Self>) -> Result<Vec<(String, Lag)>, Rejection> {
         let caller = Caller::of_broker(self.shard.broker(), self.shard.audit());
-        let (groups, is_truncated) = progress::without_ends(&self.shard, &caller).await?;
+        let (groups, is_truncated) = progress::list_without_ends(&self.shard, &caller).await?;
         let (mut located, mut pace) = (Vec::new(), self.shard.pace());
         for group in groups {
             let locate = |partition| {
@@ -176,15 +177,16 @@ impl ClusterQueries {
                 if let Some(leader) = leader {
                     let query =
                         ClusterQuery::Partitions(logs.iter().map(|it| (*it).into()).collect());
-                    let found = self.call::<Vec<(Partition, Figures)>>(&caller, leader, &query);
-                    let found = found.await.into_iter().flatten();
+                    let results = self.call::<Vec<(Partition, Figures)>>(&caller, leader, &query);
+                    let results = results.await.into_iter().flatten();
                     ends.extend(
-                        found.map(|(log, it)| (LogId::from(log), it.log_start..it.high_watermark)),
+                        results
+                            .map(|(log, it)| (LogId::from(log), it.log_start..it.high_watermark)),
                     );
                 } else {
-                    let found = figures::of_open(&self.shard, logs.to_vec()).await?;
+                    let results = figures::of_open(&self.shard, logs.to_vec()).await?;
                     ends.extend(
-                        found
+                        results
                             .into_iter()
                             .map(|(log, it)| (log, it.log_start..it.high_watermark)),
                     );

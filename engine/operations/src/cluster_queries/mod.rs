@@ -55,16 +55,16 @@ use query::{QueryResult, rejection};
 pub use redrive::{Redrive, Redrives};
 
 /// Timeout for queries that are served from memory.
-const QUICK: Duration = Duration::from_secs(1);
+const QUICK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for status queries, some of which sample for a second.
-const WATCHED: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for queries that may read from a device.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between probes of an unavailable broker.
-const PAUSE: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The default address of a broker's console.
 const CONSOLE: &str = "127.0.0.1:9645";
@@ -75,14 +75,14 @@ const MAX_CONCURRENCY: usize = 32;
 /// Sends queries to other brokers and tracks which are unavailable.
 pub struct ClusterQueries {
     shard: Rc<Shard>,
-    away: RefCell<HashMap<BrokerId, Outage>>,
+    outages: RefCell<HashMap<BrokerId, Outage>>,
 }
 
 /// A broker that failed to respond.
 struct Outage {
     why: Rejection,
     since: Instant,
-    is_tried: bool,
+    is_probing: bool,
 }
 
 /// A broker whose part of a result is missing.
@@ -91,7 +91,7 @@ pub struct FailedBroker {
     pub broker: BrokerId,
     pub why: String,
     /// Whether it did not respond at all.
-    pub is_away: bool,
+    pub is_unavailable: bool,
 }
 
 /// The responses of the brokers that responded, and the brokers that failed.
@@ -101,12 +101,12 @@ impl ClusterQueries {
     pub fn new(shard: &Rc<Shard>) -> Rc<Self> {
         Rc::new(Self {
             shard: Rc::clone(shard),
-            away: RefCell::default(),
+            outages: RefCell::default(),
         })
     }
 
     /// Returns all brokers except this one.
-    pub fn others(&self) -> Vec<BrokerId> {
+    pub fn other_brokers(&self) -> Vec<BrokerId> {
         let cluster = self.shard.metadata().cluster();
         let others = cluster.brokers().map(|broker| broker.id);
         others.filter(|id| *id != self.shard.broker()).collect()
@@ -115,7 +115,7 @@ impl ClusterQueries {
     /// Returns this broker's status, as it would be reported to other brokers.
     #[boxed]
     pub async fn own(&self) -> Result<AboutBroker, Rejection> {
-        handler::about(&self.shard).await
+        handler::broker_status(&self.shard).await
     }
 
     /// Sends the same query to several brokers.
@@ -144,7 +144,7 @@ impl ClusterQueries {
                 Ok(response) => responses.push((broker, response)),
                 Err(rejection) => failed_brokers.push(FailedBroker {
                     broker,
-                    is_away: is_away(rejection.code),
+                    is_unavailable: is_unavailable(rejection.code),
                     why: rejection.message,
                 }),
             }
@@ -174,17 +174,17 @@ impl ClusterQueries {
         let call = inter_broker::call(&self.shard, broker, envelope);
         let response = match query.is_write() {
             true => self.send(broker, call).await,
-            false => self.send_unless_away(broker, call).await,
+            false => self.send_if_available(broker, call).await,
         };
         match response {
             Ok(Text(text)) => match parse(text).await {
                 Ok(QueryResult::Answer(reply)) => Ok(reply),
                 Ok(QueryResult::Refused { code, message }) => Err(rejection(code, message)),
-                Err(_) => Err(self.older(broker)),
+                Err(_) => Err(self.version_mismatch_error(broker)),
             },
             // The response of a release that supports no such queries, or not this one.
             Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {
-                Err(self.older(broker))
+                Err(self.version_mismatch_error(broker))
             }
             Err(rejection) => Err(rejection),
         }
@@ -195,7 +195,7 @@ impl ClusterQueries {
     /// # Errors
     /// The same as [`ClusterQueries::call`].
     #[boxed]
-    pub async fn observed(
+    pub async fn read_status(
         self: &Rc<Self>,
         broker: BrokerId,
         path: &str,
@@ -206,16 +206,16 @@ impl ClusterQueries {
         let call = Box::pin(async {
             let peers = self.shard.other_brokers()?;
             let response = peers.call(broker, ShardId(0), &request);
-            with_timeout(broker, WATCHED, ErrorCode::RequestTimedOut, response).await
+            with_timeout(broker, STATUS_TIMEOUT, ErrorCode::RequestTimedOut, response).await
         });
-        match self.send_unless_away(broker, call).await? {
+        match self.send_if_available(broker, call).await? {
             Response::Text(text) => Ok(text),
-            _ => Err(self.older(broker)),
+            _ => Err(self.version_mismatch_error(broker)),
         }
     }
 
     /// Like [`Self::send`], but fails immediately during a known outage, and records a new one.
-    async fn send_unless_away<T>(
+    async fn send_if_available<T>(
         self: &Rc<Self>,
         broker: BrokerId,
         call: impl Future<Output = Result<T, Rejection>>,
@@ -223,14 +223,14 @@ impl ClusterQueries {
         self.check_available(broker)?;
         let response = self.send(broker, call).await;
         if let Err(reason) = &response
-            && is_away(reason.code)
+            && is_unavailable(reason.code)
         {
-            let away = Outage {
+            let outage = Outage {
                 why: reason.clone(),
                 since: millrace_runtime::now(),
-                is_tried: false,
+                is_probing: false,
             };
-            self.away.borrow_mut().insert(broker, away);
+            self.outages.borrow_mut().insert(broker, outage);
         }
         response
     }
@@ -248,7 +248,7 @@ impl ClusterQueries {
             let connection = peers.connection(broker, ShardId(0)).await;
             connection.map_err(|error| Rejection::new(code, error.to_string()))
         };
-        with_timeout(broker, QUICK, code, connected).await?;
+        with_timeout(broker, QUICK_TIMEOUT, code, connected).await?;
         call.await
     }
 
@@ -258,7 +258,7 @@ impl ClusterQueries {
             cluster.broker(broker).map(|broker| broker.state)
         };
         if state.is_none_or(|state| state == BrokerState::Fenced) {
-            self.away.borrow_mut().remove(&broker);
+            self.outages.borrow_mut().remove(&broker);
             let message = format!("broker {broker} is unavailable");
             return Err(Rejection::new(ErrorCode::BrokerNotAvailable, message));
         }
@@ -268,28 +268,28 @@ impl ClusterQueries {
     /// Fails immediately if the broker is known to be unavailable.
     fn check_available(self: &Rc<Self>, broker: BrokerId) -> Result<(), Rejection> {
         self.check_unfenced(broker)?;
-        let mut all = self.away.borrow_mut();
-        let Some(away) = all.get_mut(&broker) else {
+        let mut outages = self.outages.borrow_mut();
+        let Some(outage) = outages.get_mut(&broker) else {
             return Ok(());
         };
-        if !away.is_tried && millrace_runtime::elapsed(away.since) >= PAUSE {
-            away.is_tried = true;
-            self.shard.spawn(Rc::clone(self).try_again(broker));
+        if !outage.is_probing && millrace_runtime::elapsed(outage.since) >= PROBE_INTERVAL {
+            outage.is_probing = true;
+            self.shard.spawn(Rc::clone(self).probe(broker));
         }
-        Err(away.why.clone())
+        Err(outage.why.clone())
     }
 
-    async fn try_again(self: Rc<Self>, broker: BrokerId) {
-        let reached = match self.shard.peers() {
+    async fn probe(self: Rc<Self>, broker: BrokerId) {
+        let is_reachable = match self.shard.peers() {
             Some(peers) => peers.connection(broker, ShardId(0)).await.is_ok(),
             None => false,
         };
-        let mut all = self.away.borrow_mut();
-        match reached {
-            true => drop(all.remove(&broker)),
+        let mut outages = self.outages.borrow_mut();
+        match is_reachable {
+            true => drop(outages.remove(&broker)),
             false => {
-                if let Some(away) = all.get_mut(&broker) {
-                    (away.since, away.is_tried) = (millrace_runtime::now(), false);
+                if let Some(outage) = outages.get_mut(&broker) {
+                    (outage.since, outage.is_probing) = (millrace_runtime::now(), false);
                 }
             }
         }
@@ -297,11 +297,11 @@ impl ClusterQueries {
 
     /// Builds the error for a broker of another release. It points to that broker's own console,
     /// assuming the default address.
-    fn older(&self, broker: BrokerId) -> Rejection {
+    fn version_mismatch_error(&self, broker: BrokerId) -> Rejection {
         let host = {
             let cluster = self.shard.metadata().cluster();
-            let known = cluster.broker(broker);
-            let endpoint = known.and_then(|broker| broker.endpoint(QUIC_LISTENER));
+            let registration = cluster.broker(broker);
+            let endpoint = registration.and_then(|broker| broker.endpoint(QUIC_LISTENER));
             endpoint.map(|endpoint| endpoint.host.clone())
         };
         let host = host.unwrap_or_else(|| "its machine".to_owned());
@@ -316,7 +316,7 @@ impl ClusterQueries {
     ///
     /// # Errors
     /// The partition does not exist or has no leader.
-    fn holder(&self, log: LogId) -> Result<Option<BrokerId>, Rejection> {
+    fn remote_broker_for(&self, log: LogId) -> Result<Option<BrokerId>, Rejection> {
         let partition = self.shard.metadata().partition(log)?;
         if partition.in_sync.contains(&self.shard.broker()) {
             return Ok(None);
@@ -339,6 +339,6 @@ impl ClusterQueries {
 }
 
 /// Returns whether the code means that a broker did not respond.
-fn is_away(code: ErrorCode) -> bool {
+fn is_unavailable(code: ErrorCode) -> bool {
     [ErrorCode::BrokerNotAvailable, ErrorCode::RequestTimedOut].contains(&code)
 }

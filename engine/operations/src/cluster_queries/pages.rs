@@ -76,21 +76,21 @@ impl ClusterQueries {
 
     /// Returns the brokers that the query selects, and all others.
     fn selected(&self, query: &Query<'_>) -> Result<(Vec<BrokerId>, Vec<BrokerId>), PageError> {
-        let here = self.shard.broker();
-        let mut all = self.others();
-        all.push(here);
-        let only = match query.value("brokers") {
-            Some("all") => return Ok((all, Vec::new())),
-            None | Some("local") => here,
+        let local_id = self.shard.broker();
+        let mut brokers = self.other_brokers();
+        brokers.push(local_id);
+        let selected = match query.value("brokers") {
+            Some("all") => return Ok((brokers, Vec::new())),
+            None | Some("local") => local_id,
             Some(id) => id.parse().map(BrokerId).map_err(|_| {
                 PageError::Query(format!(
                     "brokers must be all, local or a broker ID, not `{id}`"
                 ))
             })?,
         };
-        match all.contains(&only) {
-            true => Ok(all.into_iter().partition(|id| *id == only)),
-            false => Err(PageError::Missing(format!("there is no broker {only}"))),
+        match brokers.contains(&selected) {
+            true => Ok(brokers.into_iter().partition(|id| *id == selected)),
+            false => Err(PageError::Missing(format!("there is no broker {selected}"))),
         }
     }
 
@@ -99,18 +99,21 @@ impl ClusterQueries {
         report: &R,
         query: &Query<'_>,
     ) -> Result<R::Document, PageError> {
-        let (here, path) = (self.shard.broker(), &report.path(query));
+        let (local_id, path) = (self.shard.broker(), &report.path(query));
         let (selected, others) = self.selected(query)?;
-        let peers = selected.iter().copied().filter(|id| *id != here);
-        let peers = peers.map(|id| async move { (id, self.of_peer::<R>(id, path).await) });
-        let own = async {
-            match selected.contains(&here) {
-                true => report.collect(&self.shard).await.map(|it| vec![(here, it)]),
+        let peers = selected.iter().copied().filter(|id| *id != local_id);
+        let peers = peers.map(|id| async move { (id, self.peer_report::<R>(id, path).await) });
+        let local = async {
+            match selected.contains(&local_id) {
+                true => report
+                    .collect(&self.shard)
+                    .await
+                    .map(|it| vec![(local_id, it)]),
                 false => Ok(Vec::new()),
             }
         };
-        let (responses, own) = zip(join::all(peers, MAX_CONCURRENCY), own).await;
-        let (mut parts, mut missing) = (own?, Vec::new());
+        let (responses, local) = zip(join::all(peers, MAX_CONCURRENCY), local).await;
+        let (mut parts, mut missing) = (local?, Vec::new());
         for (broker, response) in responses {
             match response {
                 Ok(document) => parts.push((broker, document)),
@@ -130,32 +133,34 @@ impl ClusterQueries {
                 report.label(&mut document, broker.0);
                 document
             });
-            let mut all = parts.next().expect("one selected broker has responded");
-            parts.for_each(|other| report.merge(&mut all, other));
-            let coverage = R::coverage(&mut all);
+            let mut merged = parts.next().expect("one selected broker has responded");
+            parts.for_each(|other| report.merge(&mut merged, other));
+            let coverage = R::coverage(&mut merged);
             coverage.missing = missing;
             coverage.others = others.iter().map(|id| id.0).collect();
-            all
+            merged
         };
         Ok(offload(items, merge).await)
     }
 
-    async fn of_peer<R: Report>(
+    async fn peer_report<R: Report>(
         self: &Rc<Self>,
         broker: BrokerId,
         path: &str,
     ) -> Result<R::Document, Rejection> {
         let is_unknown = |rejection: &Rejection| rejection.code == ErrorCode::InvalidRequest;
         let mut response = self
-            .observed(broker, &format!("{path}&brokers=local"))
+            .read_status(broker, &format!("{path}&brokers=local"))
             .await;
         // Earlier releases reject the parameter.
         if response.as_ref().is_err_and(is_unknown) {
-            response = self.observed(broker, path).await;
+            response = self.read_status(broker, path).await;
         }
         if response.as_ref().is_err_and(is_unknown) {
-            return Err(self.older(broker));
+            return Err(self.version_mismatch_error(broker));
         }
-        parse(response?).await.map_err(|_| self.older(broker))
+        parse(response?)
+            .await
+            .map_err(|_| self.version_mismatch_error(broker))
     }
 }

@@ -32,7 +32,7 @@ impl ClusterQueries {
         log: LogId,
         requested: RecordRange,
     ) -> Result<RecordPage, Rejection> {
-        match self.holder(log)? {
+        match self.remote_broker_for(log)? {
             None => browse::read(&self.shard, caller, log, requested).await,
             Some(broker) => {
                 let query = ClusterQuery::Read(log.into(), requested);
@@ -44,7 +44,7 @@ impl ClusterQueries {
     /// Like [`browse::ends`], for a partition on any broker.
     #[boxed]
     pub async fn ends(self: &Rc<Self>, caller: &Caller<'_>, log: LogId) -> Result<Ends, Rejection> {
-        match self.holder(log)? {
+        match self.remote_broker_for(log)? {
             None => browse::ends(&self.shard, caller, log).await,
             Some(broker) => {
                 let query = ClusterQuery::PartitionEnds(log.into());
@@ -63,7 +63,7 @@ impl ClusterQueries {
         offset: Offset,
         from: usize,
     ) -> Result<Option<(Bytes, usize)>, Rejection> {
-        let Some(broker) = self.holder(log)? else {
+        let Some(broker) = self.remote_broker_for(log)? else {
             let value = browse::value(&self.shard, caller, log, offset).await?;
             return Ok(value.map(|value| (value.slice(from.min(value.len())..), value.len())));
         };
@@ -74,8 +74,8 @@ impl ClusterQueries {
         };
         let part: Part = self.call(caller, broker, &query).await?;
         let bytes = BASE64_STANDARD.decode(part.bytes);
-        let bytes = bytes.map_err(|_| self.older(broker))?;
-        Ok(part.whole.map(|whole| (Bytes::from(bytes), whole)))
+        let bytes = bytes.map_err(|_| self.version_mismatch_error(broker))?;
+        Ok(part.whole.map(|total_len| (Bytes::from(bytes), total_len)))
     }
 
     /// Returns the figures of the partitions that are open on a broker with an in-sync replica.
@@ -85,28 +85,28 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         logs: Vec<LogId>,
     ) -> Result<(HashMap<LogId, Figures>, Vec<FailedBroker>), Rejection> {
-        let (mut here, mut elsewhere) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
+        let (mut local, mut remote) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
         for log in logs {
-            match self.holder(log) {
-                Ok(None) => here.push(log),
-                Ok(Some(broker)) => elsewhere.entry(broker).or_default().push(log.into()),
+            match self.remote_broker_for(log) {
+                Ok(None) => local.push(log),
+                Ok(Some(broker)) => remote.entry(broker).or_default().push(log.into()),
                 Err(_) => {}
             }
         }
-        let mut found = figures::of_open(&self.shard, here).await?;
-        let queries = elsewhere.into_iter();
+        let mut results = figures::of_open(&self.shard, local).await?;
+        let queries = remote.into_iter();
         let queries = queries.map(|(broker, logs)| (broker, ClusterQuery::Partitions(logs)));
         let (responses, failed_brokers) = self
             .call_each::<Vec<(Partition, Figures)>>(caller, queries)
             .await;
         for (_, response) in responses {
-            found.extend(
+            results.extend(
                 response
                     .into_iter()
                     .map(|(log, figures)| (log.into(), figures)),
             );
         }
-        Ok((found, failed_brokers))
+        Ok((results, failed_brokers))
     }
 
     /// Looks up offsets on the partitions' leaders. A result is `None` if no record matches.
@@ -116,8 +116,8 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         queries: Vec<(LogId, Position)>,
     ) -> Vec<Result<Option<Offset>, Rejection>> {
-        let mut found: Vec<Option<Result<Option<Offset>, Rejection>>> = Vec::new();
-        found.resize_with(queries.len(), || None);
+        let mut results: Vec<Option<Result<Option<Offset>, Rejection>>> = Vec::new();
+        results.resize_with(queries.len(), || None);
         let mut of_leader: HashMap<_, Queries> = HashMap::default();
         for (at, (log, position)) in queries.into_iter().enumerate() {
             match self.leader(log) {
@@ -126,7 +126,7 @@ impl ClusterQueries {
                     partitions.push(at);
                     queries.push((log, position));
                 }
-                Err(rejection) => found[at] = Some(Err(rejection)),
+                Err(rejection) => results[at] = Some(Err(rejection)),
             }
         }
         for (leader, (partitions, queries)) in of_leader {
@@ -139,13 +139,13 @@ impl ClusterQueries {
                     records::find_offsets(&self.shard, caller, isolation, queries)
                         .await
                         .into_iter()
-                        .map(|found| Ok(found?.map(|found| found.offset)))
+                        .map(|results| Ok(results?.map(|results| results.offset)))
                         .collect()
                 }
                 Some(leader) => self.find_remote(caller, leader, queries).await,
             };
             for (at, response) in partitions.into_iter().zip(responses) {
-                found[at] = Some(response);
+                results[at] = Some(response);
             }
         }
         let unanswered = || {
@@ -154,8 +154,8 @@ impl ClusterQueries {
                 "the leader returned no result",
             )
         };
-        let found = found.into_iter();
-        found
+        let results = results.into_iter();
+        results
             .map(|response| response.unwrap_or_else(|| Err(unanswered())))
             .collect()
     }
@@ -208,21 +208,21 @@ impl ClusterQueries {
         logs: Vec<LogId>,
         at: &[i64],
     ) -> (Vec<Vec<u64>>, Vec<FailedBroker>) {
-        let (mut here, mut elsewhere) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
+        let (mut local, mut remote) = (Vec::new(), HashMap::<_, Vec<Partition>>::default());
         for log in logs {
-            match self.holder(log) {
-                Ok(None) => here.push(log),
-                Ok(Some(broker)) => elsewhere.entry(broker).or_default().push(log.into()),
+            match self.remote_broker_for(log) {
+                Ok(None) => local.push(log),
+                Ok(Some(broker)) => remote.entry(broker).or_default().push(log.into()),
                 Err(_) => {}
             }
         }
         let times: Vec<Timestamp> = at.iter().copied().map(Timestamp).collect();
-        let mut all = timeline::of(&self.shard, caller, here, times).await;
-        let queries = elsewhere.into_iter();
+        let mut timelines = timeline::find_offsets(&self.shard, caller, local, times).await;
+        let queries = remote.into_iter();
         let queries =
             queries.map(|(broker, logs)| (broker, ClusterQuery::Timeline(logs, at.to_vec())));
         let (responses, failed_brokers) = self.call_each::<Vec<Vec<u64>>>(caller, queries).await;
-        all.extend(responses.into_iter().flat_map(|(_, response)| response));
-        (all, failed_brokers)
+        timelines.extend(responses.into_iter().flat_map(|(_, response)| response));
+        (timelines, failed_brokers)
     }
 }

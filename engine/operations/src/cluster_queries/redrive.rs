@@ -36,8 +36,8 @@ use millrace_wire::{DeadLetter, Redriven};
 use serde::{Deserialize, Serialize};
 
 use super::dead_letters::{
-    HEADER_PREFIX, PendingStep, Progress, REQUEST_TIME, as_broker, header, letter, load_progress,
-    store_progress,
+    HEADER_PREFIX, PendingStep, Progress, REQUEST_TIME_LIMIT, as_broker, header, letter,
+    load_progress, store_progress,
 };
 use super::{ClusterQueries, ClusterQuery, MAX_CONCURRENCY};
 use crate::operations::stored_records::{Base64, StoredPage, StoredRecord};
@@ -86,7 +86,7 @@ impl ClusterQueries {
         caller: &Caller<'_>,
         group: &str,
     ) -> Result<Redrive, Rejection> {
-        caller.may(Operation::Read, Resource::group(group))?;
+        caller.authorize(Operation::Read, Resource::group(group))?;
         let dead_letter_topic = self.dead_letter_topic(caller, group)?;
         let partitions = queue_admin::describe(&self.shard, &as_broker(&self.shard), group).await?;
         let topics: BTreeSet<String> = partitions.into_iter().map(|it| it.topic).collect();
@@ -94,7 +94,7 @@ impl ClusterQueries {
             // The message omits the name, which the caller may not be allowed to know.
             let message = "a redrive requires READ and WRITE on all topics of the group";
             for operation in [Operation::Read, Operation::Write] {
-                let allowed = caller.may(operation, Resource::topic(topic));
+                let allowed = caller.authorize(operation, Resource::topic(topic));
                 allowed.map_err(|rejection| Rejection::new(rejection.code, message))?;
             }
         }
@@ -157,7 +157,7 @@ pub(super) async fn run(shard: &Rc<Shard>, redrive: Redrive) -> Result<RedriveRe
         let mut run = RedriveRun {
             cluster: ClusterQueries::new(&shard),
             redrive,
-            deadline: millrace_runtime::now() + REQUEST_TIME,
+            deadline: millrace_runtime::now() + REQUEST_TIME_LIMIT,
             originals: VecDeque::new(),
             result: RedriveResult::default(),
         };
@@ -356,7 +356,7 @@ impl RedriveRun {
         let topic = shard
             .metadata()
             .cluster()
-            .topic_named(&letter.source_topic)
+            .topic_by_name(&letter.source_topic)
             .filter(|it| (letter.source_partition as usize) < it.partitions.len())
             .map(|it| it.id);
         let Some(topic) = topic.filter(|_| self.redrive.topics.contains(&letter.source_topic))
@@ -438,12 +438,12 @@ impl RedriveRun {
         log: LogId,
         offset: u64,
     ) -> Result<Option<StoredRecord>, Rejection> {
-        let find = |(of, page): &(LogId, StoredPage)| {
+        let find = |(page_log, page): &(LogId, StoredPage)| {
             let at = page
                 .records
                 .binary_search_by_key(&offset, |it| it.offset)
                 .ok()?;
-            (*of == log).then(|| page.records[at].clone())
+            (*page_log == log).then(|| page.records[at].clone())
         };
         if let Some(record) = self.originals.iter().find_map(find) {
             return Ok(Some(record));

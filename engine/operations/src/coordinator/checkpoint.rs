@@ -45,7 +45,7 @@ const LOG_TO_STATE: u64 = 3;
 const PART_BYTES: usize = 512 << 10;
 
 /// Maximum checkpoint parts in flight, so that a large state does not exhaust the shard's memory.
-const WINDOW_PARTS: usize = 16;
+const MAX_PARTS_IN_FLIGHT: usize = 16;
 
 /// Schedules checkpoints and tracks the one in progress.
 pub(super) struct Checkpoints {
@@ -60,7 +60,7 @@ struct Checkpoint {
     /// Parts not yet appended, in reverse order.
     parts: Vec<LogBatch>,
     /// The number of parts that are appended but not yet durable.
-    undurable: usize,
+    in_flight: usize,
 }
 
 impl Checkpoints {
@@ -90,7 +90,7 @@ impl Checkpoints {
         *self.running.borrow_mut() = Some(Checkpoint {
             start,
             parts: parts(state),
-            undurable: 0,
+            in_flight: 0,
         });
         true
     }
@@ -110,17 +110,17 @@ impl Checkpoints {
         let Some(checkpoint) = running.as_mut() else {
             return Vec::new();
         };
-        let left = checkpoint.parts.len().saturating_sub(WINDOW_PARTS);
-        let mut next = checkpoint.parts.split_off(left);
+        let remaining = checkpoint.parts.len().saturating_sub(MAX_PARTS_IN_FLIGHT);
+        let mut next = checkpoint.parts.split_off(remaining);
         next.reverse();
-        checkpoint.undurable += next.len();
+        checkpoint.in_flight += next.len();
         next
     }
 
     /// Records that a part is durable.
     pub(super) fn part_is_durable(&self) {
         if let Some(checkpoint) = self.running.borrow_mut().as_mut() {
-            checkpoint.undurable -= 1;
+            checkpoint.in_flight -= 1;
         }
     }
 
@@ -128,7 +128,7 @@ impl Checkpoints {
     pub(super) fn take_start(&self) -> Option<Offset> {
         let mut running = self.running.borrow_mut();
         running
-            .take_if(|checkpoint| checkpoint.parts.is_empty() && checkpoint.undurable == 0)
+            .take_if(|checkpoint| checkpoint.parts.is_empty() && checkpoint.in_flight == 0)
             .map(|checkpoint| checkpoint.start)
     }
 }
@@ -146,14 +146,14 @@ fn parts(state: Vec<LogBatch>) -> Vec<LogBatch> {
     for batch in state {
         match batch {
             LogBatch::Records(records) => {
-                all.extend(cut(records).into_iter().map(LogBatch::Records));
+                all.extend(split_into_parts(records).into_iter().map(LogBatch::Records));
             }
             LogBatch::InTransaction {
                 producer,
                 epoch,
                 records,
             } => {
-                let cut = cut(records).into_iter();
+                let cut = split_into_parts(records).into_iter();
                 all.extend(cut.map(|records| LogBatch::InTransaction {
                     producer,
                     epoch,
@@ -167,19 +167,19 @@ fn parts(state: Vec<LogBatch>) -> Vec<LogBatch> {
     all
 }
 
-fn cut(records: Vec<Record>) -> Vec<Vec<Record>> {
+fn split_into_parts(records: Vec<Record>) -> Vec<Vec<Record>> {
     let mut parts: Vec<Vec<Record>> = Vec::new();
-    let mut room = 0;
+    let mut remaining_bytes = 0;
     for record in records {
         let len = len_of(&record);
-        match parts.last_mut().filter(|_| len <= room) {
+        match parts.last_mut().filter(|_| len <= remaining_bytes) {
             Some(part) => part.push(record),
             None => {
                 parts.push(vec![record]);
-                room = PART_BYTES;
+                remaining_bytes = PART_BYTES;
             }
         }
-        room = room.saturating_sub(len);
+        remaining_bytes = remaining_bytes.saturating_sub(len);
     }
     parts
 }
@@ -213,13 +213,13 @@ mod tests {
         let mut records = records_of(1_000, 10_000);
         records.insert(7, records_of(1, 2 * PART_BYTES).remove(0));
         let parts = parts(vec![LogBatch::Records(records.clone())]);
-        let mut again = Vec::new();
+        let mut reassembled = Vec::new();
         for part in parts.iter().rev().map(super::records) {
             let len: usize = part.iter().map(len_of).sum();
             assert!(len <= PART_BYTES || part.len() == 1);
-            again.extend_from_slice(part);
+            reassembled.extend_from_slice(part);
         }
-        assert_eq!(again, records);
+        assert_eq!(reassembled, records);
     }
 
     #[test]
@@ -239,8 +239,8 @@ mod tests {
     fn the_log_may_begin_at_a_checkpoint_when_all_of_it_is_durable() {
         let checkpoints = Checkpoints::new(0);
         let bytes = 100 << 20;
-        assert!(checkpoints.begin(state(WINDOW_PARTS + 1, PART_BYTES), bytes, Offset(5)));
-        for window in [WINDOW_PARTS, 1] {
+        assert!(checkpoints.begin(state(MAX_PARTS_IN_FLIGHT + 1, PART_BYTES), bytes, Offset(5)));
+        for window in [MAX_PARTS_IN_FLIGHT, 1] {
             assert!(checkpoints.is_appending());
             assert_eq!(checkpoints.next_parts().len(), window);
             for _ in 0..window {

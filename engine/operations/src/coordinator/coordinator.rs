@@ -37,7 +37,7 @@ pub struct Coordinator<M: Machine> {
     epoch: LeaderEpoch,
     shard: Weak<Shard>,
     machine: RefCell<M>,
-    inputs: RefCell<VecDeque<Waiting<M>>>,
+    inputs: RefCell<VecDeque<QueuedInput<M>>>,
     /// Whether an input is being handled. New inputs are queued meanwhile.
     is_busy: Cell<bool>,
     has_ended: Cell<bool>,
@@ -51,7 +51,7 @@ pub struct Coordinator<M: Machine> {
 }
 
 /// A queued input.
-struct Waiting<M: Machine> {
+struct QueuedInput<M: Machine> {
     input: M::Input,
     /// For transactional input, the guard under which the transaction coordinator verified it.
     guard: Option<Guard>,
@@ -167,7 +167,9 @@ impl<M: Machine> Coordinator<M> {
         }
         self.waiting.borrow_mut().insert(ticket, response);
         let input = request(ticket);
-        self.inputs.borrow_mut().push_back(Waiting { input, guard });
+        self.inputs
+            .borrow_mut()
+            .push_back(QueuedInput { input, guard });
         self.run();
         awaited
     }
@@ -183,11 +185,11 @@ impl<M: Machine> Coordinator<M> {
     /// Rechecks the deadline after the clock was advanced.
     pub(super) fn clock_advanced(self: &Rc<Self>) {
         self.deadline_timer.cancel();
-        self.deadline_passed();
+        self.handle_deadline();
     }
 
     /// Handles the expiry of the timer.
-    pub(super) fn deadline_passed(self: &Rc<Self>) {
+    pub(super) fn handle_deadline(self: &Rc<Self>) {
         let Some(shard) = self.shard.upgrade() else {
             return;
         };
@@ -195,7 +197,7 @@ impl<M: Machine> Coordinator<M> {
         match self.deadline_timer.handle_expiry(now) {
             TimerEvent::Due => self.feed(M::to_input(ShellEvent::Tick)),
             TimerEvent::Early(due) => self.deadline_timer.set(due, now, self),
-            TimerEvent::ForNothing => {}
+            TimerEvent::Spurious => {}
         }
     }
 
@@ -205,7 +207,9 @@ impl<M: Machine> Coordinator<M> {
             return;
         }
         let guard = None;
-        self.inputs.borrow_mut().push_back(Waiting { input, guard });
+        self.inputs
+            .borrow_mut()
+            .push_back(QueuedInput { input, guard });
         self.run();
     }
 
@@ -226,7 +230,7 @@ impl<M: Machine> Coordinator<M> {
     /// Performs one step. Returns `false` if nothing can be done now.
     fn step(self: &Rc<Self>, shard: &Rc<Shard>) -> bool {
         if let Some(result) = self.coordinator_log.next_result() {
-            self.learn(shard, result);
+            self.handle_write_result(shard, result);
             return true;
         }
         let is_due = self.checkpoints.is_due(self.coordinator_log.bytes());
@@ -237,7 +241,7 @@ impl<M: Machine> Coordinator<M> {
             }
             return false;
         }
-        let Some(Waiting { input, guard }) = self.inputs.borrow_mut().pop_front() else {
+        let Some(QueuedInput { input, guard }) = self.inputs.borrow_mut().pop_front() else {
             return false;
         };
         match M::check(self.coordinator_log.partition().log(), &input, guard) {
@@ -251,7 +255,7 @@ impl<M: Machine> Coordinator<M> {
         true
     }
 
-    fn learn(self: &Rc<Self>, shard: &Rc<Shard>, result: WriteResult) {
+    fn handle_write_result(self: &Rc<Self>, shard: &Rc<Shard>, result: WriteResult) {
         match (result.purpose, result.result) {
             (Purpose::Machine(write), _) => self.handle(shard, M::to_input(result.to_event(write))),
             (Purpose::Checkpoint, Ok(())) => self.checkpoints.part_is_durable(),
@@ -304,7 +308,7 @@ impl<M: Machine> Coordinator<M> {
             if !self.checkpoints.begin(state, bytes, start) {
                 return;
             }
-            millrace_log::debug!(log = %self.log, bytes, %start, what = M::WHAT, "starting a coordinator checkpoint");
+            millrace_log::debug!(log = %self.log, bytes, %start, what = M::KIND, "starting a coordinator checkpoint");
             self.coordinator_log.begin_checkpoint();
         }
         let now = shard.coordinators::<M>().now();
@@ -329,8 +333,8 @@ impl<M: Machine> Coordinator<M> {
     /// lost, and waiting clients must retry.
     fn end(self: &Rc<Self>, shard: &Rc<Shard>, reason: ErrorCode) {
         let partition = self.coordinator_log.partition().name();
-        let what = M::WHAT;
-        millrace_log::warn!(partition, error = %reason, "{what} could not be written and are being reloaded");
+        let kind = M::KIND;
+        millrace_log::warn!(partition, error = %reason, "{kind} could not be written and are being reloaded");
         self.retire();
         shard.metrics().count(M::COUNTERS.write_failures);
         shard.coordinators::<M>().reload(shard, self, reason);

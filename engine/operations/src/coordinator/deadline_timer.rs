@@ -33,8 +33,8 @@ impl DeadlineTimer {
         owner: &Rc<Coordinator<M>>,
     ) {
         self.due.set(Some(due));
-        let soon_enough = matches!(&*self.running.borrow(), Some((until, _)) if *until <= due);
-        if soon_enough {
+        let fires_in_time = matches!(&*self.running.borrow(), Some((until, _)) if *until <= due);
+        if fires_in_time {
             return;
         }
         let wait = u64::try_from(due.0.saturating_sub(now.0)).unwrap_or(0);
@@ -44,7 +44,7 @@ impl DeadlineTimer {
         let task = async move {
             sleep(Duration::from_millis(wait)).await;
             if let Some(coordinator) = owner.upgrade() {
-                coordinator.deadline_passed();
+                coordinator.handle_deadline();
             }
         };
         let task = spawn(Class::Foreground, task);
@@ -61,7 +61,7 @@ impl DeadlineTimer {
             task.detach();
         }
         match self.due.get() {
-            None => TimerEvent::ForNothing,
+            None => TimerEvent::Spurious,
             Some(due) if due <= now => {
                 self.due.set(None);
                 TimerEvent::Due
@@ -87,5 +87,5 @@ impl DeadlineTimer {
 pub(super) enum TimerEvent {
     Due,
     Early(Timestamp),
-    ForNothing,
+    Spurious,
 }

@@ -20,7 +20,7 @@ use super::ShardCoordinators;
 use super::checkpoint::{Checkpoints, min_bytes};
 use super::coordinator::Coordinator;
 use super::log::CoordinatorLog;
-use super::machine::{Machine, Replayed};
+use super::machine::{Machine, ReplayEntry};
 use crate::log_io::all_committed;
 
 /// Bytes read from the log at a time.
@@ -70,13 +70,13 @@ pub(super) async fn load<M: Machine>(
     metrics.count(M::COUNTERS.loads);
     metrics.add(M::COUNTERS.records_replayed, stats.records);
     let (records, bytes) = (stats.records, stats.bytes);
-    let (what, elapsed) = (M::WHAT, millrace_runtime::elapsed(started_at));
+    let (kind, elapsed) = (M::KIND, millrace_runtime::elapsed(started_at));
     millrace_log::info!(
         partition = partition.name(),
         records,
         bytes,
         took = ?elapsed,
-        "{what} are loaded"
+        "{kind} are loaded"
     );
     let checkpoints = Checkpoints::new(match load_reason {
         LoadReason::First => min_bytes(),
@@ -99,7 +99,7 @@ pub(super) async fn load<M: Machine>(
 /// from an earlier epoch could then become leader and commit them, revoking partitions that were
 /// assigned to a member in the meantime.
 fn begin_epoch(partition: &Rc<Partition>) {
-    if partition.is_alone() {
+    if partition.is_only_replica() {
         return;
     }
     let mut builder = BatchBuilder::new();
@@ -181,7 +181,7 @@ fn replay_frame(
     if attributes.is_control() {
         // Other control records do not end a transaction.
         if let Some(marker) = TransactionMarker::of(&batch) {
-            let result = machine.replay(&Replayed::Marker(&marker));
+            let result = machine.replay(&ReplayEntry::Marker(&marker));
             result.map_err(|error| error.to_string())?;
         }
         return Ok(0);
@@ -194,7 +194,7 @@ fn replay_frame(
     for record in records.map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         if let Some(key) = record.key.filter(|_| record.offset >= from) {
-            let result = machine.replay(&Replayed::Record {
+            let result = machine.replay(&ReplayEntry::Record {
                 key,
                 value: record.value,
                 timestamp: record.timestamp,

@@ -31,7 +31,7 @@ pub trait Machine: Sized + 'static {
     /// The topic whose partitions are the machines' logs.
     const TOPIC: CoordinatorTopic;
     /// The name of what it coordinates, for messages.
-    const WHAT: &'static str;
+    const KIND: &'static str;
     /// The metrics for machines of this type.
     const COUNTERS: Counters;
 
@@ -42,7 +42,7 @@ pub trait Machine: Sized + 'static {
     ///
     /// # Errors
     /// The record is corrupt.
-    fn replay(&mut self, entry: &Replayed<'_>) -> Result<(), RecordError>;
+    fn replay(&mut self, entry: &ReplayEntry<'_>) -> Result<(), RecordError>;
 
     /// Reports the leader epoch and the end offset of the replayed log.
     fn replayed_to(&mut self, epoch: LeaderEpoch, end: Offset) {
@@ -136,7 +136,7 @@ pub enum Effect<M: Machine> {
 
 /// An entry of a coordinator's log.
 #[derive(Clone, Copy, Debug)]
-pub enum Replayed<'a> {
+pub enum ReplayEntry<'a> {
     /// A record.
     Record {
         key: &'a [u8],

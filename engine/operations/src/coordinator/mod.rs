@@ -61,21 +61,21 @@ use topic::KnownTopic;
 const LOAD_WAIT: Duration = Duration::from_secs(5);
 
 /// Retry delay for a load that failed because this broker was not the leader yet.
-const LOAD_PAUSE: Duration = Duration::from_millis(20);
+const LOAD_BACKOFF: Duration = Duration::from_millis(20);
 
 /// How long the error of a failed load is cached before the next request retries.
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Delay before reloading a coordinator after a failed write. It doubles with each failure up to
 /// the maximum, so that a full disk does not cause constant reloads.
-const RELOAD_PAUSE: Duration = Duration::from_millis(250);
-const MAX_RELOAD_PAUSE: Duration = Duration::from_secs(8);
+const RELOAD_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_RELOAD_BACKOFF: Duration = Duration::from_secs(8);
 
 /// The delay is reset after this long without a failed write.
 const RELOADS_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// Pause between two coordinator loads after startup.
-const WAKE_PAUSE: Duration = Duration::from_millis(10);
+const STARTUP_LOAD_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The coordinators of one kind on a shard.
 pub struct Coordinators<M: Machine> {
@@ -85,7 +85,7 @@ pub struct Coordinators<M: Machine> {
     /// Notified when a slot leaves [`Slot::Loading`].
     changed: Notify,
     /// Raised once every coordinator whose log has a directory has a slot.
-    all_found: Signal<()>,
+    all_discovered: Signal<()>,
     shared: M::Shared,
     /// The origin of the coordinators' clock, which starts at wall-clock time and never jumps.
     clock_origin: (Timestamp, Instant),
@@ -113,7 +113,7 @@ impl<M: Machine> Default for Coordinators<M> {
             slots: RefCell::default(),
             failures: RefCell::default(),
             changed: Notify::default(),
-            all_found: Signal::default(),
+            all_discovered: Signal::default(),
             shared: M::Shared::default(),
             clock_origin: (clock::timestamp(), millrace_runtime::now()),
         }
@@ -162,9 +162,9 @@ impl<M: Machine> Coordinators<M> {
     /// change of the wall clock expires no members or transactions.
     fn now(&self) -> Timestamp {
         let (start, since) = self.clock_origin;
-        let passed = millrace_runtime::elapsed(since).saturating_add(clock::ahead());
-        let passed = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
-        Timestamp(start.0.saturating_add_unsigned(passed))
+        let elapsed = millrace_runtime::elapsed(since).saturating_add(clock::offset());
+        let elapsed = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        Timestamp(start.0.saturating_add_unsigned(elapsed))
     }
 
     fn all_loaded(&self) -> Vec<Rc<Coordinator<M>>> {
@@ -185,23 +185,23 @@ impl<M: Machine> Coordinators<M> {
             sleep(LOAD_WAIT).await;
             let message = format!(
                 "the {} of this coordinator are being loaded; try again",
-                M::WHAT
+                M::KIND
             );
             Err(Rejection::new(
                 ErrorCode::CoordinatorLoadInProgress,
                 message,
             ))
         };
-        or(self.once_loaded(shard, log), too_long).await
+        or(self.wait_until_loaded(shard, log), too_long).await
     }
 
-    async fn once_loaded(
+    async fn wait_until_loaded(
         &self,
         shard: &Rc<Shard>,
         log: LogId,
     ) -> Result<Rc<Coordinator<M>>, Rejection> {
         loop {
-            shard.metadata().led(log)?;
+            shard.metadata().leading_epoch(log)?;
             let changed = self.changed.notified();
             match self.slots.borrow_mut().entry(log).or_insert(Slot::Unloaded) {
                 Slot::Loaded(coordinator) => return Ok(Rc::clone(coordinator)),
@@ -229,7 +229,7 @@ impl<M: Machine> Coordinators<M> {
             if let LoadReason::AfterFailure(pause) = load_reason {
                 sleep(pause).await;
             }
-            let epoch = task.metadata().led(log).ok();
+            let epoch = task.metadata().leading_epoch(log).ok();
             let slot = match load::load::<M>(&task, log, load_reason).await {
                 Ok(coordinator) if coordinator.has_ended() => return,
                 Ok(coordinator) => Slot::Loaded(coordinator),
@@ -239,15 +239,15 @@ impl<M: Machine> Coordinators<M> {
                     // so check again after a pause. The slot stays occupied meanwhile, or a waiting
                     // request would start the next load at once.
                     coordinators.changed.notify();
-                    sleep(LOAD_PAUSE).await;
+                    sleep(LOAD_BACKOFF).await;
                     coordinators.slots.borrow_mut().remove(&log);
                     coordinators.changed.notify();
                     return coordinators.leadership_changed(&task, log);
                 }
                 Err(rejection) => {
                     let name = partition_name(&task.metadata().name(log.topic), log);
-                    let what = M::WHAT;
-                    millrace_log::error!(partition = %name, refusal = %rejection, "{what} cannot be loaded");
+                    let kind = M::KIND;
+                    millrace_log::error!(partition = %name, refusal = %rejection, "{kind} cannot be loaded");
                     let since = millrace_runtime::now();
                     Slot::Failed(FailedLoad {
                         rejection,
@@ -267,18 +267,18 @@ impl<M: Machine> Coordinators<M> {
     /// Loads or retires a coordinator after this broker gained or lost leadership of its log, or
     /// the epoch changed.
     fn leadership_changed(&self, shard: &Rc<Shard>, log: LogId) {
-        let led = shard.metadata().led(log).ok();
+        let leadership = shard.metadata().leading_epoch(log).ok();
         let mut slots = self.slots.borrow_mut();
         match slots.get(&log) {
             // The load checks leadership when it finishes.
             Some(Slot::Loading) => return,
-            Some(Slot::Loaded(coordinator)) if Some(coordinator.epoch()) == led => return,
+            Some(Slot::Loaded(coordinator)) if Some(coordinator.epoch()) == leadership => return,
             Some(Slot::Loaded(coordinator)) => coordinator.retire(),
             // A later request retries the load.
-            Some(Slot::Failed(failure)) if failure.epoch == led => return,
+            Some(Slot::Failed(failure)) if failure.epoch == leadership => return,
             Some(Slot::Unloaded | Slot::Failed(..)) | None => {}
         }
-        match led {
+        match leadership {
             Some(_) => {
                 slots.insert(log, Slot::Loading);
                 drop(slots);
@@ -298,19 +298,21 @@ impl<M: Machine> Coordinators<M> {
         self.slots.borrow_mut().insert(log, Slot::Loading);
         let pause = match reason {
             // The log is healthy: only the leader or the epoch has changed.
-            ErrorCode::NotLeaderOrFollower => LOAD_PAUSE,
-            _ => self.pause_after_failure(log),
+            ErrorCode::NotLeaderOrFollower => LOAD_BACKOFF,
+            _ => self.backoff_after_failure(log),
         };
         let load_reason = LoadReason::AfterFailure(pause);
         self.begin_load(shard, log, load_reason);
     }
 
-    fn pause_after_failure(&self, log: LogId) -> Duration {
+    fn backoff_after_failure(&self, log: LogId) -> Duration {
         let mut failures = self.failures.borrow_mut();
         let recent = failures
             .get(&log)
             .filter(|(since, _)| millrace_runtime::elapsed(*since) < RELOADS_RESET_AFTER);
-        let pause = recent.map_or(RELOAD_PAUSE, |(_, last)| (*last * 2).min(MAX_RELOAD_PAUSE));
+        let pause = recent.map_or(RELOAD_BACKOFF, |(_, last)| {
+            (*last * 2).min(MAX_RELOAD_BACKOFF)
+        });
         failures.insert(log, (millrace_runtime::now(), pause));
         pause
     }
@@ -340,20 +342,20 @@ async fn wake<M: Machine>(shard: Rc<Shard>) {
         let mut slots = coordinators.slots.borrow_mut();
         slots.entry(*log).or_insert(Slot::Unloaded);
     }
-    coordinators.all_found.raise(());
+    coordinators.all_discovered.raise(());
     for log in logs {
         // A failed load is logged, and the next request retries it.
         let _ = coordinators.loaded(&shard, log).await;
-        sleep(WAKE_PAUSE).await;
+        sleep(STARTUP_LOAD_INTERVAL).await;
     }
 }
 
 async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
-    let is_ours = |log: &LogId| {
-        log.topic == topic.id && shard.owns(*log) && shard.metadata().led(*log).is_ok()
+    let is_local_leader = |log: &LogId| {
+        log.topic == topic.id && shard.owns(*log) && shard.metadata().leading_epoch(*log).is_ok()
     };
     match shard.directories().logs().await {
-        Ok(logs) => logs.into_iter().filter(is_ours).collect(),
+        Ok(logs) => logs.into_iter().filter(is_local_leader).collect(),
         Err(error) => {
             millrace_log::warn!(%error, "cannot preload coordinators; they will be loaded on demand");
             Vec::new()
@@ -364,7 +366,7 @@ async fn logs_on_disk(shard: &Rc<Shard>, topic: KnownTopic) -> Vec<LogId> {
 /// Loads and returns every coordinator of this shard that was ever used.
 async fn all_local<M: Machine>(shard: &Rc<Shard>) -> Result<Vec<Rc<Coordinator<M>>>, Rejection> {
     let coordinators = shard.coordinators::<M>();
-    coordinators.all_found.wait().await;
+    coordinators.all_discovered.wait().await;
     let logs: Vec<LogId> = coordinators.slots.borrow().keys().copied().collect();
     let mut loaded = Vec::with_capacity(logs.len());
     for log in logs {

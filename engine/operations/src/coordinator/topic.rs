@@ -47,7 +47,7 @@ impl CoordinatorTopic {
     /// Returns the topic, if it exists.
     pub(super) fn find(self, shard: &Shard) -> Option<KnownTopic> {
         let cluster = shard.metadata().cluster();
-        let topic = cluster.topic_named(self.name)?;
+        let topic = cluster.topic_by_name(self.name)?;
         Some(KnownTopic {
             id: topic.id,
             partitions: partition_count(topic),
@@ -111,11 +111,13 @@ impl CoordinatorTopic {
 }
 
 /// Returns the configured replication factor, limited to the number of uncordoned brokers.
-fn replication(shard: &Shard, wanted: u32) -> usize {
+fn replication(shard: &Shard, configured: u32) -> usize {
     let cluster = shard.metadata().cluster();
     // Brokers that are currently down count too: they catch up when they return.
-    let brokers = cluster.brokers().filter(|it| cluster.takes_replicas(it.id));
-    brokers.count().min(wanted as usize).max(1)
+    let brokers = cluster
+        .brokers()
+        .filter(|it| cluster.accepts_replicas(it.id));
+    brokers.count().min(configured as usize).max(1)
 }
 
 /// Returns the default of `min.insync.replicas`, limited so that one replica may be down.

@@ -64,8 +64,8 @@ impl Checkpoints {
             // The limits may have risen since reading was paused, so that no spill follows.
             mover.wake.notify();
             self.due(mover).await;
-            mover.stored.enough_replicas().await;
-            if self.wants_spill(mover) {
+            mover.stored.wait_for_min_isr().await;
+            if self.needs_spill(mover) {
                 self.spill(mover).await?;
             }
             let checkpoint = mover
@@ -130,7 +130,7 @@ impl Checkpoints {
             let log = partition.log();
             let freed = log.estimate_len(log.log_start()..to);
             if is_due || freed >= TRIM_BYTES.min(log.settings().segment_bytes) {
-                partition.move_start(to);
+                partition.advance_start(to);
             }
         };
         // One committed record remains, so that replicas can compare its epoch. A replica that
@@ -148,27 +148,27 @@ impl Checkpoints {
     /// Waits until a checkpoint is due. Has no timer while nothing changes.
     async fn due(&self, mover: &Mover) {
         let due_at = mover.delivered_bytes.get() + INTERVAL_BYTES;
-        let is_urgent = || self.wants_spill(mover) || mover.delivered_bytes.get() >= due_at;
+        let is_urgent = || self.needs_spill(mover) || mover.delivered_bytes.get() >= due_at;
         let has_changed = || {
             mover.delivered_end.get() != self.visible_end
                 || mover.schedule.borrow().replay_from() != self.replay_from
         };
         let interval = async {
-            until(mover, has_changed).await;
+            wait_until(mover, has_changed).await;
             sleep(INTERVAL).await;
         };
-        or(until(mover, is_urgent), interval).await;
+        or(wait_until(mover, is_urgent), interval).await;
     }
 
-    fn wants_spill(&self, mover: &Mover) -> bool {
+    fn needs_spill(&self, mover: &Mover) -> bool {
         mover
             .schedule
             .borrow()
-            .wants_spill(&mover.limits(), self.log_bytes)
+            .needs_spill(&mover.limits(), self.log_bytes)
     }
 }
 
-async fn until(mover: &Mover, is_done: impl Fn() -> bool) {
+async fn wait_until(mover: &Mover, is_done: impl Fn() -> bool) {
     while !is_done() {
         mover.stepped.notified().await;
     }
@@ -183,11 +183,11 @@ async fn write_pages(stored: &OutputLog, spill: &SortedSpill) -> Result<(), Reje
             .append(batch(Page::KEY, &page, spill.codec())?)
             .await?;
         if stored.partition.log().pending_bytes() >= WRITE_BYTES {
-            time_slice.awaiting(stored.written()).await?;
+            time_slice.awaiting(stored.wait_until_durable()).await?;
         }
         time_slice.proceed().await;
     }
-    stored.written().await
+    stored.wait_until_durable().await
 }
 
 fn batch(key: &[u8], value: &[u8], compression: Compression) -> Result<Vec<u8>, Rejection> {

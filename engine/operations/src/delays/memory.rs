@@ -106,14 +106,14 @@ impl MemoryShare {
         self.pool
             .growth
             .update(|growth| growth.saturating_add(added));
-        self.pool.used.update(|all| Memory {
-            recent: all.recent - before.recent + used.recent,
-            pages: all.pages - before.pages + used.pages,
+        self.pool.used.update(|total| Memory {
+            recent: total.recent - before.recent + used.recent,
+            pages: total.pages - before.pages + used.pages,
         });
     }
 
     pub(super) fn limit(&self) -> Memory {
-        let (all, own) = (self.pool.used.get(), self.used.get());
+        let (pool_used, own_used) = (self.pool.used.get(), self.used.get());
         let limit = |total: usize, others| {
             // A mover that waits for its followers cannot spill, so the share may not be available.
             let available = with_margin(total).saturating_sub(others).max(MIN_SHARE);
@@ -122,8 +122,8 @@ impl MemoryShare {
         };
         let total = self.pool.total();
         Memory {
-            recent: limit(total.recent, all.recent - own.recent),
-            pages: limit(total.pages, all.pages - own.pages),
+            recent: limit(total.recent, pool_used.recent - own_used.recent),
+            pages: limit(total.pages, pool_used.pages - own_used.pages),
         }
     }
 

@@ -30,14 +30,16 @@ use millrace_shard::metrics::{Counter, Gauge};
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Blocked, BlockedClients, Service, ServiceFuture};
+use millrace_shard::shard::services::{
+    BlockedClients, Service, ServiceFuture, UnavailablePartition,
+};
 
 use memory::MemoryPool;
 use mover::Mover;
 
 /// Delay before a failed mover is loaded again. It doubles with each failure, up to the maximum.
-const RELOAD_PAUSE: Duration = Duration::from_millis(20);
-const MAX_RELOAD_PAUSE: Duration = Duration::from_secs(5);
+const RELOAD_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_RELOAD_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The movers of a shard.
 #[derive(Default)]
@@ -70,7 +72,7 @@ impl Service for Movers {
         }
     }
 
-    fn blocked(&self) -> Vec<Blocked> {
+    fn blocked(&self) -> Vec<UnavailablePartition> {
         self.terms
             .borrow()
             .iter()
@@ -80,12 +82,15 @@ impl Service for Movers {
 
     fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
         Box::pin(async {
-            let (all, metrics) = (self.statistics(shard).await, shard.metrics());
-            let of = |value: fn(&Statistics) -> u64| all.iter().map(value);
-            metrics.set(Gauge::DelayedRecords, of(|it| it.records).sum());
-            metrics.set(Gauge::DelayedBytes, of(|it| it.bytes).sum());
-            metrics.set(Gauge::DelayedFull, of(|it| u64::from(it.is_full)).sum());
-            metrics.set(Gauge::DelayedLate, of(|it| it.late_ms).max().unwrap_or(0));
+            let (statistics, metrics) = (self.statistics(shard).await, shard.metrics());
+            let values = |value: fn(&Statistics) -> u64| statistics.iter().map(value);
+            metrics.set(Gauge::DelayedRecords, values(|it| it.records).sum());
+            metrics.set(Gauge::DelayedBytes, values(|it| it.bytes).sum());
+            metrics.set(Gauge::DelayedFull, values(|it| u64::from(it.is_full)).sum());
+            metrics.set(
+                Gauge::DelayedLate,
+                values(|it| it.late_ms).max().unwrap_or(0),
+            );
             metrics.set(Gauge::DelayedMemory, self.memory.used() as u64);
         })
     }
@@ -122,11 +127,11 @@ impl Movers {
     }
 
     /// Stops a partition's mover, and starts another if this broker leads in a new epoch.
-    fn follow_leadership(&self, shard: &Rc<Shard>, log: LogId, led: Option<LeaderEpoch>) {
+    fn follow_leadership(&self, shard: &Rc<Shard>, log: LogId, leader_epoch: Option<LeaderEpoch>) {
         if let Some(term) = self.terms.borrow_mut().remove(&log) {
             term.ended.raise(());
         }
-        let Some(epoch) = led else { return };
+        let Some(epoch) = leader_epoch else { return };
         let term = Rc::new(Term {
             epoch,
             ended: Signal::default(),
@@ -144,7 +149,7 @@ impl Movers {
 }
 
 impl Term {
-    fn blocked(&self, log: LogId) -> Option<Blocked> {
+    fn blocked(&self, log: LogId) -> Option<UnavailablePartition> {
         let since = self.blocked_since.take();
         let message = match &*self.failure.borrow() {
             Some(rejection) => format!("delayed delivery fails: {rejection}"),
@@ -155,7 +160,7 @@ impl Term {
         };
         let since = since.unwrap_or_else(clock::timestamp);
         self.blocked_since.set(Some(since));
-        Some(Blocked {
+        Some(UnavailablePartition {
             log,
             clients: BlockedClients::Queues,
             since,
@@ -166,7 +171,7 @@ impl Term {
     /// Runs a mover, and loads it again after each failure. Never returns.
     async fn serve(&self, shard: &Rc<Shard>, log: LogId) {
         shard.joined().wait().await;
-        let mut pause = RELOAD_PAUSE;
+        let mut pause = RELOAD_BACKOFF;
         loop {
             let started_at = millrace_runtime::now();
             let Err(rejection) = self.run(shard, log).await;
@@ -176,11 +181,11 @@ impl Term {
                 shard.metrics().count(Counter::DelayedFailures);
                 self.failure.replace(Some(rejection));
             }
-            if millrace_runtime::elapsed(started_at) > MAX_RELOAD_PAUSE {
-                pause = RELOAD_PAUSE;
+            if millrace_runtime::elapsed(started_at) > MAX_RELOAD_BACKOFF {
+                pause = RELOAD_BACKOFF;
             }
             sleep(pause).await;
-            pause = (pause * 2).min(MAX_RELOAD_PAUSE);
+            pause = (pause * 2).min(MAX_RELOAD_BACKOFF);
         }
     }
 

@@ -40,7 +40,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(10);
 
 /// How long a transaction is open before the records behind it are searched for due ones, and the
 /// pause between searches.
-const BLOCKED_PAUSE: Duration = Duration::from_secs(2);
+const BLOCKED_SCAN_DELAY: Duration = Duration::from_secs(2);
 
 /// Covers the error of a log's size estimate beyond one segment.
 const ESTIMATE_ERROR: u64 = 1 << 20;
@@ -145,12 +145,12 @@ impl Mover {
                 self.waiting.changed().await;
                 continue;
             }
-            sleep(BLOCKED_PAUSE).await;
+            sleep(BLOCKED_SCAN_DELAY).await;
             let (mut next, mut time_slice) = (stable, TimeSlice::default());
             while self.waiting.stable_end() == stable {
-                let (end, known) = (self.waiting.readable_end(), self.blocked_due.get());
-                if next >= end || known.is_some_and(|due| due <= clock::timestamp()) {
-                    sleep(BLOCKED_PAUSE).await;
+                let (end, known_due) = (self.waiting.readable_end(), self.blocked_due.get());
+                if next >= end || known_due.is_some_and(|due| due <= clock::timestamp()) {
+                    sleep(BLOCKED_SCAN_DELAY).await;
                     continue;
                 }
                 let _permit = self.memory.read_permit().await;
@@ -162,7 +162,7 @@ impl Mover {
                     .records
                     .iter()
                     .map(|it| it.key().due.max(input.appended));
-                self.blocked_due.set(due.chain(known).min());
+                self.blocked_due.set(due.chain(known_due).min());
                 next = input.end;
                 time_slice.proceed().await;
             }
@@ -175,7 +175,7 @@ impl Mover {
         let (limits, mut schedule) = (self.limits(), self.schedule.borrow_mut());
         schedule.evict_pages(&limits);
         self.memory.set_used(schedule.memory());
-        if schedule.wants_spill(&limits, 0) {
+        if schedule.needs_spill(&limits, 0) {
             self.stepped.notify();
         }
     }
@@ -197,12 +197,12 @@ impl Mover {
             .chain(self.blocked_due.get())
             .min()
             .map(|due| due.0);
-        let late_ms = next_due_ms.map_or(0, |due| clock::timestamp().0.saturating_sub(due));
+        let overdue_ms = next_due_ms.map_or(0, |due| clock::timestamp().0.saturating_sub(due));
         Statistics {
             log: self.visible.partition.id(),
             records: backlog.records + end.0.saturating_sub(schedule.next_ticket().0),
             bytes: self.waiting.backlog_bytes(),
-            late_ms: u64::try_from(late_ms).unwrap_or(0),
+            late_ms: u64::try_from(overdue_ms).unwrap_or(0),
             next_due_ms,
             is_full: self.is_full(),
         }
@@ -257,7 +257,7 @@ impl Mover {
         let runs = self
             .schedule
             .borrow()
-            .wanted_pages(clock::timestamp(), &self.limits());
+            .pages_to_load(clock::timestamp(), &self.limits());
         let reads = runs
             .iter()
             .map(|run| reading::page(&self.stored.partition, run.page));
@@ -284,10 +284,10 @@ impl Mover {
         }
         let deadline = self.schedule.borrow().deadline();
         if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
-            self.visible.enough_replicas().await;
+            self.visible.wait_for_min_isr().await;
         }
-        let longest = self.visible.partition.log().settings().max_message_bytes as usize;
-        let max_bytes = self.step_bytes().min(longest);
+        let max_message_bytes = self.visible.partition.log().settings().max_message_bytes as usize;
+        let max_bytes = self.step_bytes().min(max_message_bytes);
         let delivery = self
             .schedule
             .borrow_mut()

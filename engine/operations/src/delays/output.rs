@@ -16,7 +16,7 @@ use millrace_shard::partition::Partition;
 use super::storage_error;
 
 /// How often a mover with work checks whether enough replicas are in sync again.
-const REPLICAS_PAUSE: Duration = Duration::from_millis(100);
+const ISR_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The visible log or the schedule log of a partition, in one leader epoch.
 pub(super) struct OutputLog {
@@ -40,9 +40,9 @@ impl OutputLog {
     }
 
     /// Waits until `min.insync.replicas` is met.
-    pub(super) async fn enough_replicas(&self) {
+    pub(super) async fn wait_for_min_isr(&self) {
         while self.partition.admit(Acks::All) == Err(ErrorCode::NotEnoughReplicas) {
-            sleep(REPLICAS_PAUSE).await;
+            sleep(ISR_CHECK_INTERVAL).await;
         }
     }
 
@@ -55,12 +55,13 @@ impl OutputLog {
 
     /// Waits until everything before `end` is committed.
     pub(super) async fn committed(&self, end: Offset) -> Result<(), Rejection> {
-        self.until(|| self.partition.readable_end() >= end).await
+        self.wait_until(|| self.partition.readable_end() >= end)
+            .await
     }
 
     /// Waits until everything appended is durable on this broker.
-    pub(super) async fn written(&self) -> Result<(), Rejection> {
-        self.until(|| self.partition.log().readable_end() >= self.end())
+    pub(super) async fn wait_until_durable(&self) -> Result<(), Rejection> {
+        self.wait_until(|| self.partition.log().readable_end() >= self.end())
             .await
     }
 
@@ -73,7 +74,7 @@ impl OutputLog {
         }
     }
 
-    async fn until(&self, is_done: impl Fn() -> bool) -> Result<(), Rejection> {
+    async fn wait_until(&self, is_done: impl Fn() -> bool) -> Result<(), Rejection> {
         loop {
             let changed = self.partition.changed();
             self.check()?;
@@ -87,8 +88,8 @@ impl OutputLog {
 
 /// Returns an error unless this broker leads the log in `epoch`.
 pub(super) fn check_epoch(partition: &Partition, epoch: LeaderEpoch) -> Result<(), Rejection> {
-    partition.check_leads()?;
-    if partition.leads_in() == Some(epoch) && partition.ended_with().is_none() {
+    partition.check_leader()?;
+    if partition.leading_epoch() == Some(epoch) && partition.close_reason().is_none() {
         return Ok(());
     }
     let message = "the leader epoch has ended";

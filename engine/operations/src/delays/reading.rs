@@ -44,8 +44,9 @@ pub(super) async fn input(
         .iter()
         .any(|it| it.batch().header().attributes.is_transactional())
     {
-        let found = log.aborted_transactions(range.start..last.next_offset().min(range.end));
-        aborted = found.await.map_err(read_error(waiting))?;
+        let aborted_transactions =
+            log.aborted_transactions(range.start..last.next_offset().min(range.end));
+        aborted = aborted_transactions.await.map_err(read_error(waiting))?;
     }
     let mut scratch = Decompressor::new();
     for frame in &frames {

@@ -62,7 +62,7 @@ pub(super) async fn follow(
     let mut problems = Vec::new();
     let copy = async {
         let owner: Principal = owner.parse().map_err(|_| failure("the owner is invalid"))?;
-        let mut plan = AccessPlan::of(shard, client, &owner).await;
+        let mut plan = AccessPlan::compare(shard, client, &owner).await;
         let lost = match plan.removes() {
             true => lost_topic(shard, client).await?,
             false => None,
@@ -111,7 +111,11 @@ async fn lost_topic(shard: &Shard, client: &mut SourceClient) -> Result<Option<S
 
 impl AccessPlan {
     /// Compares the clusters. What the source does not report stays as it is.
-    pub(super) async fn of(shard: &Shard, client: &mut SourceClient, owner: &Principal) -> Self {
+    pub(super) async fn compare(
+        shard: &Shard,
+        client: &mut SourceClient,
+        owner: &Principal,
+    ) -> Self {
         let mut plan = Self::default();
         let acls = plan.compare_acls(shard, client, owner.as_str()).await;
         plan.acl_error = acls.as_ref().err().map(|it| it.message.clone());
@@ -120,8 +124,8 @@ impl AccessPlan {
             ("quotas", plan.compare_quotas(shard, client).await),
             ("users", plan.compare_users(shard, client).await),
         ];
-        for (what, result) in results {
-            let warning = |error: Rejection| format!("{what} are not compared: {}", error.message);
+        for (kind, result) in results {
+            let warning = |error: Rejection| format!("{kind} are not compared: {}", error.message);
             plan.warnings.extend(result.err().map(warning));
         }
         plan
@@ -206,14 +210,14 @@ impl AccessPlan {
         self.reject_lockout(shard, owner)?;
         // Additions come first, so that no resource is without ACLs in between.
         for acls in self.add.chunks(ACLS_PER_COMMAND) {
-            rules::exchange(shard, caller, Vec::new(), acls.to_vec()).await?;
+            rules::replace(shard, caller, Vec::new(), acls.to_vec()).await?;
         }
         for acls in self.remove.chunks(ACLS_PER_COMMAND) {
-            let filters = acls.iter().map(AclFilter::exactly).collect();
-            rules::exchange(shard, caller, filters, Vec::new()).await?;
+            let filters = acls.iter().map(AclFilter::exact).collect();
+            rules::replace(shard, caller, filters, Vec::new()).await?;
         }
         for (entity, changes) in self.quotas {
-            quotas::alter(shard, caller, entity, changes, Intent::Make).await?;
+            quotas::alter(shard, caller, entity, changes, Intent::Apply).await?;
         }
         Ok(())
     }
@@ -245,7 +249,7 @@ impl AccessPlan {
             .chunks(ACLS_PER_COMMAND)
             .map(|it| (Vec::new(), it.to_vec()));
         let removed = self.remove.chunks(ACLS_PER_COMMAND);
-        let removed = removed.map(|it| (it.iter().map(AclFilter::exactly).collect(), Vec::new()));
+        let removed = removed.map(|it| (it.iter().map(AclFilter::exact).collect(), Vec::new()));
         for (remove, add) in added.chain(removed) {
             after.apply(after.applied().next(), &Command::AlterAcls { remove, add })?;
         }
@@ -286,7 +290,7 @@ impl AccessPlan {
             "DescribeAcls",
             response.error_message.as_deref(),
         )?;
-        let mut wanted = BTreeSet::new();
+        let mut desired = BTreeSet::new();
         for resource in response.resources {
             for acl in resource.acls {
                 let creation = AclCreation {
@@ -299,7 +303,7 @@ impl AccessPlan {
                     permission_type: acl.permission_type,
                 };
                 // Leaving out a denial could expose records, so no ACL is copied then.
-                wanted.insert(created_acl(&creation).map_err(|error| {
+                desired.insert(created_acl(&creation).map_err(|error| {
                     let name = visible(&creation.resource_name, 300);
                     failure(format!(
                         "an ACL for `{name}` is not supported: {}",
@@ -309,11 +313,11 @@ impl AccessPlan {
             }
         }
         for acl in shard.metadata().cluster().acls() {
-            if !wanted.remove(&**acl) && acl.principal != owner {
+            if !desired.remove(&**acl) && acl.principal != owner {
                 self.remove.push(Acl::clone(acl));
             }
         }
-        self.add.extend(wanted);
+        self.add.extend(desired);
         // Denials are added first and removed last, because a change can take several commands.
         self.add.sort_by_key(|it| it.permission != Permission::Deny);
         self.remove
@@ -334,7 +338,7 @@ impl AccessPlan {
             "DescribeClientQuotas",
             response.error_message.as_deref(),
         )?;
-        let mut wanted = BTreeMap::new();
+        let mut desired = BTreeMap::new();
         for entry in response.entries.unwrap_or_default() {
             for value in entry.values {
                 let operation = AlterQuotaOperation {
@@ -345,7 +349,7 @@ impl AccessPlan {
                 let (entity, ops) = (entry.entity.clone(), vec![operation]);
                 match altered_quotas(&AlterQuotaEntry { entity, ops }) {
                     Ok((entity, changes)) => {
-                        wanted.extend(
+                        desired.extend(
                             changes
                                 .into_iter()
                                 .map(|it| ((entity.clone(), it.key), it.amount)),
@@ -360,12 +364,12 @@ impl AccessPlan {
         for (entity, values) in shard.metadata().cluster().quotas() {
             for value in values {
                 let key = (entity.clone(), value.key.clone());
-                if *wanted.entry(key.clone()).or_default() == Some(value.amount) {
-                    wanted.remove(&key);
+                if *desired.entry(key.clone()).or_default() == Some(value.amount) {
+                    desired.remove(&key);
                 }
             }
         }
-        for ((entity, key), amount) in wanted {
+        for ((entity, key), amount) in desired {
             self.quotas
                 .entry(entity)
                 .or_default()

@@ -32,7 +32,7 @@ pub(super) type Offsets = BTreeMap<SourcePartition, Offset>;
 pub(super) struct SourceClient {
     pub(super) name: String,
     /// The brokers of the last metadata, which outlive the bootstrap servers.
-    known: Vec<Address>,
+    known_brokers: Vec<Address>,
     connections: BTreeMap<Address, Connection>,
 }
 
@@ -49,7 +49,7 @@ impl SourceClient {
     pub(super) fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            known: Vec::new(),
+            known_brokers: Vec::new(),
             connections: BTreeMap::new(),
         }
     }
@@ -115,7 +115,7 @@ impl SourceClient {
             brokers: brokers.collect(),
             topics: topics.collect(),
         };
-        self.known = metadata.brokers.values().cloned().collect();
+        self.known_brokers = metadata.brokers.values().cloned().collect();
         Ok(metadata)
     }
 
@@ -131,8 +131,8 @@ impl SourceClient {
             }
         }
         let mut addresses = settings(shard, &self.name).await?.bootstrap;
-        self.known.retain(|it| !addresses.contains(it));
-        addresses.extend(self.known.iter().cloned());
+        self.known_brokers.retain(|it| !addresses.contains(it));
+        addresses.extend(self.known_brokers.iter().cloned());
         let mut first_error = None;
         for address in &addresses {
             match self.call(shard, address, request.clone()).await {
@@ -154,8 +154,8 @@ impl SourceClient {
         for (name, topic) in &metadata.topics {
             let name = Arc::<str>::from(name.as_str());
             for it in &topic.partitions {
-                let led = by_leader.entry(it.leader_id).or_default();
-                led.push((name.clone(), it.partition_index));
+                let leader_partitions = by_leader.entry(it.leader_id).or_default();
+                leader_partitions.push((name.clone(), it.partition_index));
             }
         }
         let mut offsets = Offsets::new();
@@ -178,10 +178,10 @@ impl SourceMetadata {
         name: &str,
         expected: TopicId,
     ) -> Result<&MetadataResponseTopic, Rejection> {
-        let is_there = |it: &&MetadataResponseTopic| {
+        let exists = |it: &&MetadataResponseTopic| {
             ErrorCode::from_i16(it.error_code) != ErrorCode::UnknownTopicOrPartition
         };
-        let topic = self.topics.get(name).filter(is_there);
+        let topic = self.topics.get(name).filter(exists);
         let topic = topic.ok_or_else(|| failure("the source no longer has the topic"))?;
         check(topic.error_code, "Metadata", None)?;
         if expected != TopicId::default() && topic.topic_id != expected {
@@ -228,7 +228,7 @@ pub(super) async fn connect(
     address: &Address,
 ) -> Result<Connection, Rejection> {
     let connection = Connection::open(&settings(shard, name).await?, address).await?;
-    match Definition::of(shard, name).map(|it| it.cluster_id) {
+    match Definition::load(shard, name).map(|it| it.cluster_id) {
         Ok(expected) if expected != connection.cluster_id => Err(failure(format!(
             "{}:{} belongs to cluster {}, but the source of the mirror is cluster {}",
             visible(&address.0, 300),

@@ -156,7 +156,7 @@ impl Connection {
             client_id: Some(self.settings.client_id.clone()),
         };
         let bytes = encode_request_contiguous(&header, &request).map_err(|it| self.error(it))?;
-        let sent = within(READ_TIMEOUT, self.stream.send(&bytes)).await;
+        let sent = with_timeout(READ_TIMEOUT, self.stream.send(&bytes)).await;
         sent.map_err(|reason| self.error(reason))?;
         let frame = self.receive().await.map_err(|reason| self.error(reason))?;
         match decode_response(api, version, frame) {
@@ -169,7 +169,7 @@ impl Connection {
     async fn receive(&mut self) -> Result<Bytes, String> {
         let mut frame = BytesMut::with_capacity(4 << 10);
         while frame.len() < FRAME_LEN_LEN {
-            within(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
+            with_timeout(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
         }
         let len = frame.get_u32() as usize;
         if len > MAX_RESPONSE_LEN {
@@ -179,7 +179,7 @@ impl Connection {
         }
         frame.reserve(len.saturating_sub(frame.len()));
         while frame.len() < len {
-            within(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
+            with_timeout(READ_TIMEOUT, self.stream.receive(&mut frame)).await?;
         }
         Ok(frame.freeze())
     }
@@ -215,13 +215,13 @@ async fn connect(settings: &ClientSettings, (host, port): &Address) -> Result<Tc
         Err(_) => {
             let name = (host.clone(), *port);
             let lookup = async { detached(move || name.to_socket_addrs()).await? };
-            within(CONNECT_TIMEOUT, lookup).await?.collect()
+            with_timeout(CONNECT_TIMEOUT, lookup).await?.collect()
         }
     };
     let mut cause: Option<String> = None;
     for address in addresses {
         let connecting = TcpClient::connect(address, host, settings.tls.as_ref());
-        match within(CONNECT_TIMEOUT, connecting).await {
+        match with_timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(stream) => return Ok(stream),
             // A failed handshake says more than the refusal of the name's other addresses.
             Err(reason) if cause.as_ref().is_none_or(|it| it.contains("refused")) => {
@@ -233,11 +233,11 @@ async fn connect(settings: &ClientSettings, (host, port): &Address) -> Result<Tc
     Err(cause.unwrap_or("the name has no address".to_owned()))
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     timeout: Duration,
     work: impl Future<Output = std::io::Result<T>>,
 ) -> Result<T, String> {
-    let late = async {
+    let timed_out = async {
         sleep(timeout).await;
         Err(format!("no response within {} s", timeout.as_secs()))
     };
@@ -245,5 +245,5 @@ async fn within<T>(
         std::io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
         _ => error.to_string(),
     };
-    or(async { work.await.map_err(describe) }, late).await
+    or(async { work.await.map_err(describe) }, timed_out).await
 }

@@ -27,7 +27,7 @@ use millrace_shard::metrics::Counter;
 use millrace_shard::notice::Signal;
 use millrace_shard::partition::{BatchInput, Partition, ProducedBatch, partition_name};
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Blocked, BlockedClients};
+use millrace_shard::shard::services::{BlockedClients, UnavailablePartition};
 use millrace_shard::trace::Reception;
 
 use super::connection::check;
@@ -44,10 +44,10 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 const REPORT_AFTER_MS: u64 = 10_000;
 
 /// How long a source may leave a fetch unanswered before that counts as lag.
-const SILENCE_MS: u64 = 2_000;
+const FETCH_STALL_MS: u64 = 2_000;
 
 /// How long a source may end before the copy, while its new leader learns the high watermark.
-const SHORTER_FOR_MS: u64 = 30_000;
+const SHORTER_SOURCE_GRACE_MS: u64 = 30_000;
 
 /// The least time for which a source is assumed to keep tombstones.
 const MIN_DELETE_RETENTION_MS: u64 = 5_000;
@@ -75,12 +75,12 @@ pub(super) struct PartitionCopy {
 }
 
 /// The reason why an attempt has ended.
-enum Stop {
+enum StopReason {
     Error(Rejection),
     Fault(Fault),
 }
 
-impl From<Rejection> for Stop {
+impl From<Rejection> for StopReason {
     fn from(error: Rejection) -> Self {
         Self::Error(error)
     }
@@ -134,13 +134,13 @@ impl PartitionCopy {
     }
 
     /// Continues the counts of the task that this one replaces.
-    pub(super) fn succeed(&self, earlier: &Self) {
+    pub(super) fn inherit_counters(&self, earlier: &Self) {
         self.lost.set(earlier.lost.get());
         self.caught_up_at.update(|it| it.max(earlier.complete_at()));
     }
 
     /// Returns whether nothing shows that the copy has ever been caught up.
-    pub(super) fn is_first(&self) -> bool {
+    pub(super) fn is_initial_copy(&self) -> bool {
         !self.is_caught_up.get() && self.caught_up_at.get() <= self.state.since
     }
 
@@ -168,7 +168,7 @@ impl PartitionCopy {
         Lag {
             offsets: ends.map_or(0, |(source, end)| source.end.0.saturating_sub(end.0)),
             ms: match age_ms(self.complete_at()) {
-                ..SILENCE_MS if self.is_caught_up.get() => 0,
+                ..FETCH_STALL_MS if self.is_caught_up.get() => 0,
                 ms => ms,
             },
         }
@@ -189,7 +189,7 @@ impl PartitionCopy {
         })
     }
 
-    pub(super) fn blocked(&self) -> Option<Blocked> {
+    pub(super) fn blocked(&self) -> Option<UnavailablePartition> {
         let (since, reason) = match self.state.stage {
             // The first partition reports for the topic.
             MirrorStage::Diverged | MirrorStage::Stale if self.log.partition.0 == 0 => {
@@ -199,7 +199,7 @@ impl PartitionCopy {
                 .problem()
                 .filter(|(since, _)| age_ms(*since) >= REPORT_AFTER_MS)?,
         };
-        Some(Blocked {
+        Some(UnavailablePartition {
             log: self.log,
             clients: BlockedClients::Mirror,
             since,
@@ -216,7 +216,7 @@ impl PartitionCopy {
                 true => Box::pin(self.copy(shard, &source)).await.unwrap_err(),
                 false => match Box::pin(self.seal(shard)).await {
                     Ok(()) => return,
-                    Err(error) => Stop::Error(error),
+                    Err(error) => StopReason::Error(error),
                 },
             };
             self.is_caught_up.set(false);
@@ -225,8 +225,10 @@ impl PartitionCopy {
                 (backoff, shorter_since) = (MIN_BACKOFF, None);
             }
             let (message, stage) = match stop {
-                Stop::Error(error) => (error.message, None),
-                Stop::Fault(fault) => (fault.to_string(), stage_after(&fault, &mut shorter_since)),
+                StopReason::Error(error) => (error.message, None),
+                StopReason::Fault(fault) => {
+                    (fault.to_string(), stage_after(&fault, &mut shorter_since))
+                }
             };
             let since = since.unwrap_or_else(clock::timestamp);
             self.problem.replace(Some((since, message.clone())));
@@ -261,12 +263,12 @@ impl PartitionCopy {
         shard.prepare_mirror_layout().await?;
         let partition = shard.partition(self.log).await?;
         self.partition.replace(Rc::downgrade(&partition));
-        self.check_leads(&partition).map(|()| partition)
+        self.check_leader(&partition).map(|()| partition)
     }
 
-    fn check_leads(&self, partition: &Partition) -> Result<(), Rejection> {
-        partition.check_leads()?;
-        match partition.leads_in() == Some(self.epoch) && partition.ended_with().is_none() {
+    fn check_leader(&self, partition: &Partition) -> Result<(), Rejection> {
+        partition.check_leader()?;
+        match partition.leading_epoch() == Some(self.epoch) && partition.close_reason().is_none() {
             true => Ok(()),
             false => Err(failure("the partition's leader is changing")),
         }
@@ -277,7 +279,7 @@ impl PartitionCopy {
         let writes = Rc::new(Writes::default());
         for marker in abort_markers(&partition) {
             partition.room(MARKER_FRAME_LEN).await;
-            self.check_leads(&partition)?;
+            self.check_leader(&partition)?;
             writes.append(
                 &partition,
                 BatchInput::Marker(&marker, TransactionFlow::Tv1),
@@ -301,7 +303,7 @@ impl PartitionCopy {
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         source: &Rc<Source>,
-    ) -> Result<Infallible, Stop> {
+    ) -> Result<Infallible, StopReason> {
         let partition = self.open(shard).await?;
         let mut attempt = Attempt::new(self, shard, &partition).await?;
         let name = shard.metadata().name(self.log.topic);
@@ -326,7 +328,7 @@ impl PartitionCopy {
     async fn advance_start(self: Rc<Self>, partition: Rc<Partition>) {
         while let Some(start) = self.pending_start(&partition) {
             let changed = partition.changed();
-            if self.check_leads(&partition).is_err() || self.ended.raised().is_some() {
+            if self.check_leader(&partition).is_err() || self.ended.raised().is_some() {
                 break;
             } else if partition.high_watermark() < start {
                 or(changed, self.ended.wait()).await;
@@ -366,7 +368,7 @@ impl<'a> Attempt<'a> {
         let end = log.accepted_end();
         loop {
             let changed = partition.changed();
-            copy.check_leads(partition)?;
+            copy.check_leader(partition)?;
             if log.readable_end() >= log.accepted_end() {
                 break;
             }
@@ -394,7 +396,7 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    async fn step(&mut self, subscription: &mut Subscription) -> Result<(), Stop> {
+    async fn step(&mut self, subscription: &mut Subscription) -> Result<(), StopReason> {
         let (copy, offset) = (self.copy, self.cursor.fetch_offset());
         self.partition.room(1).await;
         copy.link.replace(Rc::downgrade(&subscription.link));
@@ -408,7 +410,9 @@ impl<'a> Attempt<'a> {
         if let Some(source) =
             source.filter(|_| data.error_code == ErrorCode::OffsetOutOfRange as i16)
         {
-            self.cursor.out_of_range(source).map_err(Stop::Fault)?;
+            self.cursor
+                .out_of_range(source)
+                .map_err(StopReason::Fault)?;
             if self.cursor.fetch_offset() != offset {
                 return Ok(());
             }
@@ -422,11 +426,11 @@ impl<'a> Attempt<'a> {
         }
         self.count_lost(plan.lost);
         if let Some(fault) = plan.fault {
-            return Err(Stop::Fault(fault));
+            return Err(StopReason::Fault(fault));
         }
         if let Some(is_verified) = self.cursor.is_verified() {
             copy.is_unverified.set(!is_verified);
-            self.agreed(source, subscription.sent_at);
+            self.record_match(source, subscription.sent_at);
         }
         Ok(())
     }
@@ -511,7 +515,7 @@ impl<'a> Attempt<'a> {
     ) -> Result<(), Rejection> {
         let partition = self.partition;
         partition.room(FRAME_HEADER_LEN + len + FRAME_ALIGN).await;
-        self.copy.check_leads(partition)?;
+        self.copy.check_leader(partition)?;
         let start = match input {
             BatchInput::Mirrored(batch, _) => batch.header().base_offset,
             _ => self.end,
@@ -522,7 +526,7 @@ impl<'a> Attempt<'a> {
         }
         writes.append(partition, input)?;
         self.end = partition.log().accepted_end();
-        self.cursor.appended(self.end);
+        self.cursor.record_append(self.end);
         Ok(())
     }
 
@@ -544,7 +548,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Records a response that continues the local log.
-    fn agreed(&self, source: SourceOffsets, sent_at: Option<Timestamp>) {
+    fn record_match(&self, source: SourceOffsets, sent_at: Option<Timestamp>) {
         let copy = self.copy;
         copy.problem.take();
         copy.source.set(Some(source));
@@ -603,7 +607,7 @@ fn stage_after(fault: &Fault, shorter_since: &mut Option<Timestamp>) -> Option<M
         Fault::Stale(_) => Some(MirrorStage::Stale),
         Fault::Shorter { .. } => {
             let since = *shorter_since.get_or_insert_with(clock::timestamp);
-            (age_ms(since) >= SHORTER_FOR_MS).then_some(MirrorStage::Diverged)
+            (age_ms(since) >= SHORTER_SOURCE_GRACE_MS).then_some(MirrorStage::Diverged)
         }
         Fault::OldFormat { .. } | Fault::Invalid { .. } | Fault::Gap(_) => None,
     }

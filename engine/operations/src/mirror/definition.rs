@@ -59,7 +59,7 @@ impl Definition {
         }
     }
 
-    pub(super) fn of(shard: &Shard, name: &str) -> Result<Self, Rejection> {
+    pub(super) fn load(shard: &Shard, name: &str) -> Result<Self, Rejection> {
         let cluster = shard.metadata().cluster();
         let value = |key| cluster.mirror(name).iter().find(|it| it.name == key);
         let Some(text) = value(DEFINITION) else {
@@ -90,7 +90,7 @@ pub(super) async fn set_halted(
     name: &str,
     is_halted: bool,
 ) -> Result<(), Rejection> {
-    match Definition::of(shard, name)?.is_halted == is_halted {
+    match Definition::load(shard, name)?.is_halted == is_halted {
         true => Ok(()),
         false => define(shard, name, HALTED, is_halted.then(String::new)).await,
     }
@@ -118,13 +118,13 @@ pub(super) async fn propose(shard: &Shard, change: MirrorChange) -> Result<(), R
     shard.controller().propose(change.into()).await.map(drop)
 }
 
-/// Returns the mirror's topics that match `only`, by name.
-pub(super) fn topics_of(shard: &Shard, name: &str, only: Option<&Pattern>) -> Vec<MirrorTopic> {
-    let definition = Definition::of(shard, name).unwrap_or_default();
+/// Returns the mirror's topics that match `filter`, by name.
+pub(super) fn topics_of(shard: &Shard, name: &str, filter: Option<&Pattern>) -> Vec<MirrorTopic> {
+    let definition = Definition::load(shard, name).unwrap_or_default();
     let cluster = shard.metadata().cluster();
     let topics = cluster.mirror_topics(name);
     let topics = topics.filter(|(_, state)| !definition.is_earlier(state));
-    let topics = topics.filter(|(topic, _)| only.is_none_or(|it| it.matches(&topic.name)));
+    let topics = topics.filter(|(topic, _)| filter.is_none_or(|it| it.matches(&topic.name)));
     let topics = topics.map(|(topic, state)| MirrorTopic {
         topic: topic.clone(),
         state,

@@ -58,7 +58,10 @@ impl GroupOffsets {
     /// Rejects offsets that were limited to the records of a topic that has since been replaced.
     fn check_topic(&self, shard: &Shard) -> Result<(), Rejection> {
         let cluster = shard.metadata().cluster();
-        match cluster.topic_named(&self.topic).and_then(|it| it.mirror()) {
+        match cluster
+            .topic_by_name(&self.topic)
+            .and_then(|it| it.mirror())
+        {
             Some(state) if state.since.0 == self.since_ms => Ok(()),
             _ => Err(failure(format!(
                 "topic `{}` is being created or replaced",
@@ -259,14 +262,14 @@ impl<'a> SourceGroup<'a> {
                     offsets: offsets.to_vec(),
                     counts_outdated: true,
                 };
-                let kept = match self.is_share_group {
+                let retained = match self.is_share_group {
                     true => Box::pin(advance_share_group(shard, offsets)).await,
                     false => send(shard, offsets).await,
                 };
-                match kept {
-                    Ok(kept) => {
-                        self.report.kept += kept.count;
-                        self.report.outdated += kept.outdated;
+                match retained {
+                    Ok(retained) => {
+                        self.report.kept += retained.count;
+                        self.report.outdated += retained.outdated;
                     }
                     Err(error) => self.report.failure = Some(error.message),
                 }
@@ -287,7 +290,7 @@ async fn send(shard: &Rc<Shard>, offsets: GroupOffsets) -> Result<Kept, Rejectio
     let coordinator = Groups::of(shard).coordinator_of(&offsets.group).await?;
     match peers::call(shard, Some(coordinator), PeerQuery::CopyOffsets(offsets)).await? {
         PeerResponse::Kept(count) => Ok(Kept { count, outdated: 0 }),
-        PeerResponse::Outdated(kept) => Ok(kept),
+        PeerResponse::Outdated(retained) => Ok(retained),
         _ => Err(peers::unexpected()),
     }
 }
@@ -332,7 +335,7 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
         _ => Some(ErrorCode::UnknownServerError),
     };
     code.map_or(Ok(()), |code| Err(rejection(code)))?;
-    let wanted = BTreeMap::from_iter(
+    let requested = BTreeMap::from_iter(
         copy.offsets
             .iter()
             .map(|(index, offset, _)| (*index, *offset)),
@@ -341,56 +344,56 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
         group: copy.group,
         member: None,
         member_epoch: -1,
-        partitions: Some(vec![(copy.topic, wanted.keys().copied().collect())]),
+        partitions: Some(vec![(copy.topic, requested.keys().copied().collect())]),
         require_stable: false,
     };
     let Response::Offsets(stored) = send(Request::FetchOffsets(fetch)).await else {
         return Err(rejection(ErrorCode::CoordinatorNotAvailable));
     };
-    let mut kept = Kept::default();
+    let mut retained = Kept::default();
     for it in &stored {
         let offset = it.committed.as_ref().map(|it| it.offset.0.cast_unsigned());
-        let wanted = wanted.get(&it.partition).copied();
-        kept.count += usize::from(offset != wanted);
-        kept.outdated += usize::from(offset < wanted);
+        let requested = requested.get(&it.partition).copied();
+        retained.count += usize::from(offset != requested);
+        retained.outdated += usize::from(offset < requested);
     }
-    Ok(kept)
+    Ok(retained)
 }
 
 /// Raises the start offsets of a share group.
 async fn advance_share_group(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept, Rejection> {
     let (caller, topic) = (as_broker(shard), &copy.topic);
     let partitions = Vec::from_iter(copy.offsets.iter().map(|(index, ..)| *index));
-    let known = share_groups::offsets(
+    let current = share_groups::offsets(
         shard,
         &caller,
         &copy.group,
         Some(vec![(topic.clone(), partitions)]),
     );
     let mut starts = BTreeMap::new();
-    for it in known.await? {
-        starts.extend(it.statistics?.map(|known| (it.partition, known.start)));
+    for it in current.await? {
+        starts.extend(it.statistics?.map(|current| (it.partition, current.start)));
     }
-    let (mut raised, mut kept) = (Vec::new(), Kept::default());
+    let (mut raised, mut retained) = (Vec::new(), Kept::default());
     for (index, offset, _) in &copy.offsets {
         match starts.get(index) {
-            Some(start) if start >= offset => kept.count += usize::from(start > offset),
+            Some(start) if start >= offset => retained.count += usize::from(start > offset),
             _ => raised.push((topic.clone(), *index, StartOffset::Offset(Offset(*offset)))),
         }
     }
     let count = raised.len();
     if count == 0 {
-        return Ok(kept);
+        return Ok(retained);
     }
     copy.check_topic(shard)?;
     match share_groups::alter_offsets(shard, &caller, &copy.group, raised).await {
         Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(Kept {
-            count: kept.count + count,
+            count: retained.count + count,
             outdated: count,
         }),
         results => results?
             .into_iter()
             .collect::<Result<(), _>>()
-            .map(|()| kept),
+            .map(|()| retained),
     }
 }

@@ -101,12 +101,12 @@ impl Subscription {
 
     /// Waits for a response. With `OFFSET_OUT_OF_RANGE`, it has the source's offsets if they are known.
     pub(super) async fn fetch(&mut self, offset: Offset) -> Result<PartitionData, Rejection> {
-        let (link, partition, wanted_at) = (&self.link, &self.partition, clock::timestamp());
+        let (link, partition, requested_at) = (&self.link, &self.partition, clock::timestamp());
         self.position.offset = offset;
         let is_new = self.sent_at.is_none();
         link.session
             .borrow_mut()
-            .want(partition.clone(), self.position, is_new);
+            .add(partition.clone(), self.position, is_new);
         link.waiting
             .borrow_mut()
             .insert(partition.clone(), Rc::clone(&self.mailbox));
@@ -115,12 +115,12 @@ impl Subscription {
         loop {
             let changed = self.mailbox.changed.notified();
             if let Some(delivery) = self.mailbox.delivery.take() {
-                self.idle_until = Some(delivery.previous_at).filter(|at| *at > wanted_at);
+                self.idle_until = Some(delivery.previous_at).filter(|at| *at > requested_at);
                 (self.sent_at, self.round) = (Some(delivery.sent_at), Some(delivery.round));
                 return Ok(delivery.data);
             }
             if let Some(error) = link.failure.borrow().clone() {
-                self.idle_until = Some(link.confirmed_at.get()).filter(|at| *at > wanted_at);
+                self.idle_until = Some(link.confirmed_at.get()).filter(|at| *at > requested_at);
                 return Err(error);
             }
             changed.await;

@@ -41,7 +41,7 @@ use millrace_replication::cluster::{Changed, MIRRORS};
 use millrace_shard::budget::MemoryBudget;
 use millrace_shard::metrics::Gauge;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Blocked, Service, ServiceFuture};
+use millrace_shard::shard::services::{Service, ServiceFuture, UnavailablePartition};
 use millrace_wire::InterBrokerRequest;
 
 use crate::inter_broker;
@@ -109,7 +109,7 @@ impl Service for Mirrors {
         Supervisor::wake(shard);
     }
 
-    fn blocked(&self) -> Vec<Blocked> {
+    fn blocked(&self) -> Vec<UnavailablePartition> {
         let copies = self.copies.borrow();
         copies.values().filter_map(|it| it.blocked()).collect()
     }
@@ -160,18 +160,19 @@ impl Mirrors {
 
     /// Starts, replaces or ends the task of a partition.
     fn follow(&self, shard: &Rc<Shard>, log: LogId, state: Option<&MirrorState>) {
-        let wanted = state.and_then(|state| Some((state, shard.metadata().led(log).ok()?)));
+        let desired =
+            state.and_then(|state| Some((state, shard.metadata().leading_epoch(log).ok()?)));
         let mut copies = self.copies.borrow_mut();
         let continues = |copy: &Rc<PartitionCopy>| {
-            wanted.is_some_and(|(state, epoch)| copy.continues(state, epoch))
+            desired.is_some_and(|(state, epoch)| copy.continues(state, epoch))
         };
         if copies.get(&log).is_some_and(continues) {
             return;
         }
         let earlier = copies.remove(&log);
-        if let Some((state, epoch)) = wanted {
+        if let Some((state, epoch)) = desired {
             let copy = PartitionCopy::start(shard, log, state, epoch);
-            earlier.iter().for_each(|it| copy.succeed(it));
+            earlier.iter().for_each(|it| copy.inherit_counters(it));
             copies.insert(log, copy);
         }
         earlier.iter().for_each(|it| it.end());

@@ -10,7 +10,7 @@ use millrace_model::{BrokerId, ErrorCode, LogId, Offset, ShardId};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::join;
-use millrace_shard::partition::end_unknown;
+use millrace_shard::partition::high_watermark_unknown;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::services::ServiceFuture;
 use millrace_wire::InterBrokerApi;
@@ -160,11 +160,11 @@ pub(super) async fn positions_of(shard: &Rc<Shard>, topics: &[MirrorTopic]) -> P
 pub(super) async fn positions(shard: &Rc<Shard>, logs: Vec<LogId>) -> Positions {
     let query = async |(leader, logs): (Option<BrokerId>, Vec<LogId>)| {
         let query = PeerQuery::Positions(logs.iter().copied().map(PeerLog::from).collect());
-        let late = async {
+        let timed_out = async {
             sleep(POSITIONS_TIMEOUT).await;
             Err(failure("the partition's leader does not respond"))
         };
-        let results = match or(call(shard, leader, query), late).await {
+        let results = match or(call(shard, leader, query), timed_out).await {
             Ok(PeerResponse::Positions(results)) if results.len() == logs.len() => results,
             other => vec![Err(other.err().unwrap_or_else(unexpected).message); logs.len()],
         };
@@ -180,8 +180,8 @@ pub(super) async fn positions(shard: &Rc<Shard>, logs: Vec<LogId>) -> Positions 
 
 async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Rejection> {
     let partition = shard.partition(log).await?;
-    partition.check_leads()?;
-    let committed = partition.visible_end().ok_or_else(end_unknown)?;
+    partition.check_leader()?;
+    let committed = partition.visible_end().ok_or_else(high_watermark_unknown)?;
     let mut position = Position {
         start: partition.log_start().0,
         committed: committed.0,
@@ -193,7 +193,7 @@ async fn position(shard: Rc<Shard>, log: LogId) -> Result<Position, Rejection> {
         position.is_sealed = copy.is_sealed.get();
         position.is_unverified = copy.is_unverified.get();
         position.lag_ms = copy.lag().ms;
-        position.is_first_copy = copy.is_first();
+        position.is_first_copy = copy.is_initial_copy();
         position.lost = copy.lost.get();
         position.problem = copy.problem().map(|(_, message)| message);
     }

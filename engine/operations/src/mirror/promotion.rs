@@ -15,7 +15,7 @@ use super::failure;
 use super::peers::positions_of;
 use super::status::SourceEnds;
 use super::supervisor::GroupsRequest;
-use super::topics::Survey;
+use super::topics::SourceTopics;
 
 /// Maximum groups in a report.
 const MAX_GROUPS: usize = 100;
@@ -27,10 +27,10 @@ pub(super) async fn step(
     scope: Option<&str>,
     seal_at: Option<u64>,
 ) -> Result<Promotion, Rejection> {
-    let mut definition = Definition::of(shard, name)?;
-    let only = scope.map(pattern).transpose()?;
+    let mut definition = Definition::load(shard, name)?;
+    let filter = scope.map(pattern).transpose()?;
     let unsealed = || {
-        let mut topics = topics_of(shard, name, only.as_ref());
+        let mut topics = topics_of(shard, name, filter.as_ref());
         topics.retain(|it| !it.state.stage.is_sealed());
         topics
     };
@@ -45,15 +45,18 @@ pub(super) async fn step(
     // The source may have topics that the mirror has not added yet, unless it has been retired.
     let is_open = !unsealed().is_empty()
         || topics_of(shard, name, None).is_empty()
-        || only.is_none()
+        || filter.is_none()
             && !is_halted
-            && SourceEnds::promptly(shard, &mut client, &[]).await.is_ok();
+            && SourceEnds::fetch_with_timeout(shard, &mut client, &[])
+                .await
+                .is_ok();
     if is_open {
         let drained = async {
             if seal_at.is_some() {
                 // The last topics, partitions and settings arrive now.
                 let mut survey =
-                    Survey::of(shard, &mut client, &definition, only.as_ref(), false).await?;
+                    SourceTopics::discover(shard, &mut client, &definition, filter.as_ref(), false)
+                        .await?;
                 survey.apply(shard, &mut client, &definition, None).await;
                 survey.first_problem()?;
             }
@@ -86,7 +89,7 @@ pub(super) async fn step(
         .await?;
     }
     promotion.is_sealed = unsealed().is_empty();
-    if promotion.is_sealed && only.is_none() {
+    if promotion.is_sealed && filter.is_none() {
         set_halted(shard, name, true).await?;
     }
     Ok(promotion)
@@ -100,7 +103,7 @@ async fn check_complete(
     promotion: &mut Promotion,
 ) -> Result<(), Rejection> {
     let positions = positions_of(shard, topics).await;
-    let source = SourceEnds::of(shard, client, topics).await?;
+    let source = SourceEnds::fetch(shard, client, topics).await?;
     promotion.source_ends = 0;
     for it in topics {
         let name = &it.topic.name;

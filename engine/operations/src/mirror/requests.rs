@@ -25,13 +25,13 @@ use super::definition::{
 };
 use super::peers::{self, PeerQuery, PeerResponse};
 use super::supervisor::GroupsRequest;
-use super::topics::Survey;
+use super::topics::SourceTopics;
 use super::{failure, groups, promotion, status};
 use crate::operations::names::TopicRef;
 use crate::operations::{Caller, tiering_settings, topics};
 
 /// How long a request creates topics. The supervisor creates the rest.
-const CREATION_TIME: Duration = Duration::from_secs(10);
+const CREATION_TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// Maximum topics and warnings in a plan.
 const MAX_LISTED: usize = 2_000;
@@ -44,7 +44,7 @@ pub async fn handle_request(
     caller: &Caller<'_>,
     request: &str,
 ) -> Result<String, Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     shard.check_joined()?;
     let invalid = |error| {
         Rejection::new(
@@ -54,12 +54,12 @@ pub async fn handle_request(
     };
     let request: MirrorRequest = serde_json::from_str(request).map_err(invalid)?;
     shard.controller().catch_up().await?;
-    let only = request.topics.as_deref().map(pattern).transpose()?;
+    let filter = request.topics.as_deref().map(pattern).transpose()?;
     let call = Call {
         shard,
         caller,
         name: &request.mirror,
-        only: only.as_ref(),
+        filter: filter.as_ref(),
         scope: request.topics.as_deref(),
     };
     call.run(request.action).await
@@ -70,20 +70,23 @@ struct Call<'a> {
     shard: &'a Rc<Shard>,
     caller: &'a Caller<'a>,
     name: &'a str,
-    only: Option<&'a Pattern>,
-    /// The text of `only`.
+    filter: Option<&'a Pattern>,
+    /// The text of `filter`.
     scope: Option<&'a str>,
 }
 
 impl Call<'_> {
     async fn run(&self, action: MirrorAction) -> Result<String, Rejection> {
         let Self {
-            shard, name, only, ..
+            shard,
+            name,
+            filter,
+            ..
         } = *self;
         if !matches!(action, MirrorAction::List | MirrorAction::Define { .. }) {
-            Definition::of(shard, name)?;
+            Definition::load(shard, name)?;
         }
-        let topics = topics_of(shard, name, only);
+        let topics = topics_of(shard, name, filter);
         if let Some(scope) = self.scope.filter(|_| topics.is_empty()) {
             let message = format!("no topic of mirror `{name}` matches `{scope}`");
             return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
@@ -92,27 +95,27 @@ impl Call<'_> {
             MirrorAction::List => json(Vec::from_iter(shard.metadata().cluster().mirrors())),
             MirrorAction::Define {
                 selection,
-                adds,
+                adds: is_addition,
                 adopts,
                 dry_run,
-            } => json(Box::pin(self.define(selection, adds, adopts, dry_run)).await?),
+            } => json(Box::pin(self.define(selection, is_addition, adopts, dry_run)).await?),
             MirrorAction::Status { after } => {
                 json(Box::pin(status::page(shard, name, topics, after)).await?)
             }
             MirrorAction::Pause => {
-                self.enter(MirrorStage::Paused, Some(true), "mirror paused")
+                self.enter_stage(MirrorStage::Paused, Some(true), "mirror paused")
                     .await
             }
             MirrorAction::Resume => {
-                self.enter(MirrorStage::Mirroring, Some(false), "mirror resumed")
+                self.enter_stage(MirrorStage::Mirroring, Some(false), "mirror resumed")
                     .await
             }
             MirrorAction::Drain => {
-                self.enter(MirrorStage::Draining, None, "mirror draining")
+                self.enter_stage(MirrorStage::Draining, None, "mirror draining")
                     .await
             }
             MirrorAction::Failover => {
-                self.enter(MirrorStage::Sealing, Some(true), "mirror failed over")
+                self.enter_stage(MirrorStage::Sealing, Some(true), "mirror failed over")
                     .await
             }
             MirrorAction::Promote { seal_at } => {
@@ -126,8 +129,12 @@ impl Call<'_> {
             MirrorAction::SyncGroups(names) => json(Box::pin(self.sync_groups(&names)).await?),
             MirrorAction::SyncAccess { applies } => {
                 let owner = self.caller.principal();
-                let plan =
-                    Box::pin(AccessPlan::of(shard, &mut SourceClient::new(name), owner)).await;
+                let plan = Box::pin(AccessPlan::compare(
+                    shard,
+                    &mut SourceClient::new(name),
+                    owner,
+                ))
+                .await;
                 let report = plan.report();
                 if applies {
                     let acl_error = plan.acl_error.clone();
@@ -172,17 +179,17 @@ impl Call<'_> {
         }
     }
 
-    /// Moves the topics to a stage. A request for the whole mirror also sets whether it `halts`.
-    async fn enter(
+    /// Moves the topics to a stage. A request for the whole mirror also sets whether it `should_halt`.
+    async fn enter_stage(
         &self,
         stage: MirrorStage,
-        halts: Option<bool>,
+        should_halt: Option<bool>,
         message: &'static str,
     ) -> Result<String, Rejection> {
-        if let Some(halts) = halts.filter(|_| self.only.is_none()) {
-            set_halted(self.shard, self.name, halts).await?;
+        if let Some(should_halt) = should_halt.filter(|_| self.filter.is_none()) {
+            set_halted(self.shard, self.name, should_halt).await?;
         }
-        let topics = topics_of(self.shard, self.name, self.only);
+        let topics = topics_of(self.shard, self.name, self.filter);
         set_stage(self.shard, &topics, None, stage).await?;
         self.audit(message, Operation::Alter);
         json(())
@@ -191,16 +198,17 @@ impl Call<'_> {
     async fn define(
         &self,
         selection: Selection,
-        adds: bool,
+        is_addition: bool,
         adopts: bool,
         dry_run: bool,
     ) -> Result<MirrorPlan, Rejection> {
         let Self { shard, name, .. } = *self;
         let unused = client::settings(shard, name).await?.unused;
-        let mut definition = self.merge(selection, adds)?;
+        let mut definition = self.merge(selection, is_addition)?;
         check_selection(shard, &definition.selection)?;
         let mut client = SourceClient::new(name);
-        let mut survey = Survey::of(shard, &mut client, &definition, None, adopts).await?;
+        let mut survey =
+            SourceTopics::discover(shard, &mut client, &definition, None, adopts).await?;
         definition
             .cluster_id
             .clone_from(&survey.metadata.cluster_id);
@@ -221,7 +229,7 @@ impl Call<'_> {
             ));
         }
         if dry_run {
-            let access = AccessPlan::of(shard, &mut client, self.caller.principal())
+            let access = AccessPlan::compare(shard, &mut client, self.caller.principal())
                 .await
                 .report();
             if access.count > 0 && !definition.selection.access {
@@ -239,7 +247,12 @@ impl Call<'_> {
             let notes = Box::pin(access::follow(shard, &mut client, &definition)).await;
             survey.notes.extend(notes);
             survey
-                .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
+                .apply(
+                    shard,
+                    &mut client,
+                    &definition,
+                    Some(now() + CREATION_TIME_LIMIT),
+                )
                 .await;
         }
         if definition.selection.access && is_cutting_over(shard, name) && !(dry_run && adopts) {
@@ -257,46 +270,48 @@ impl Call<'_> {
         Ok(plan)
     }
 
-    /// Returns the definition after a request that creates the mirror or `adds` to it.
-    fn merge(&self, selection: Selection, adds: bool) -> Result<Definition, Rejection> {
-        let mut definition = match (Definition::of(self.shard, self.name), adds) {
-            (known, true) => known?,
-            (Ok(known), false) if known.selection != selection => {
+    /// Returns the definition after a request that creates the mirror or `is_addition` to it.
+    fn merge(&self, selection: Selection, is_addition: bool) -> Result<Definition, Rejection> {
+        let mut definition = match (Definition::load(self.shard, self.name), is_addition) {
+            (existing, true) => existing?,
+            (Ok(existing), false) if existing.selection != selection => {
                 let name = self.name;
                 let message = format!("mirror `{name}` exists; `millctl mirror add` extends it");
                 return Err(Rejection::new(ErrorCode::DuplicateResource, message));
             }
-            (known, false) => known.unwrap_or_else(|_| Definition::new(self.shard, self.name)),
+            (existing, false) => {
+                existing.unwrap_or_else(|_| Definition::new(self.shard, self.name))
+            }
         };
         if definition.is_halted {
             return Err(failure("the mirror is paused or promoted; resume it first"));
         }
-        let known = &mut definition.selection;
+        let existing = &mut definition.selection;
         // Adding an excluded pattern ends its exclusion.
         let excluded =
-            format!(",{},", known.exclude).replace(&format!(",{},", selection.topics), ",");
-        excluded.trim_matches(',').clone_into(&mut known.exclude);
-        for (known, more) in [
-            (&mut known.topics, selection.topics),
-            (&mut known.exclude, selection.exclude),
-            (&mut known.groups, selection.groups),
+            format!(",{},", existing.exclude).replace(&format!(",{},", selection.topics), ",");
+        excluded.trim_matches(',').clone_into(&mut existing.exclude);
+        for (existing, added) in [
+            (&mut existing.topics, selection.topics),
+            (&mut existing.exclude, selection.exclude),
+            (&mut existing.groups, selection.groups),
         ] {
-            if !more.is_empty() && !format!(",{known},").contains(&format!(",{more},")) {
-                pattern(&more)?;
-                *known = if known.is_empty() {
-                    more
+            if !added.is_empty() && !format!(",{existing},").contains(&format!(",{added},")) {
+                pattern(&added)?;
+                *existing = if existing.is_empty() {
+                    added
                 } else {
-                    format!("{known},{more}")
+                    format!("{existing},{added}")
                 };
             }
         }
-        known.replication = selection.replication.or(known.replication);
-        known
+        existing.replication = selection.replication.or(existing.replication);
+        existing
             .settings
             .retain(|(name, _)| selection.settings.iter().all(|it| it.0 != *name));
-        known.settings.extend(selection.settings);
+        existing.settings.extend(selection.settings);
         if selection.access {
-            known.access = true;
+            existing.access = true;
             definition.owner = Some((
                 self.caller.principal().as_str().to_owned(),
                 self.caller.address,
@@ -308,13 +323,13 @@ impl Call<'_> {
     /// Deletes the topics, but only if the source can replace all of them.
     async fn resync(&self) -> Result<(), Rejection> {
         let Self { shard, name, .. } = *self;
-        let definition = Definition::of(shard, name)?;
+        let definition = Definition::load(shard, name)?;
         if definition.is_halted {
             return Err(failure("the mirror is paused or promoted; resume it first"));
         }
         let mut client = SourceClient::new(name);
         let excluded = pattern(&definition.selection.exclude)?;
-        let mut local = topics_of(shard, name, self.only);
+        let mut local = topics_of(shard, name, self.filter);
         local.retain(|it| !it.state.stage.is_sealed());
         let names = local.iter().map(|it| it.topic.name.to_string());
         let metadata = client.metadata(shard, Some(names.collect())).await?;
@@ -347,22 +362,28 @@ impl Call<'_> {
                 )));
             }
         }
-        let checked = Survey::check_creation(shard, &mut client, &definition, metadata).await;
+        let checked = SourceTopics::check_creation(shard, &mut client, &definition, metadata).await;
         checked.map_err(|error| failure(format!("nothing was deleted: {}", error.message)))?;
         for it in &local {
             topics::delete(shard, self.caller, TopicRef::Id(it.topic.id)).await?;
         }
         self.audit("mirror topics copied again", Operation::Alter);
-        let mut survey = Survey::of(shard, &mut client, &definition, self.only, false).await?;
+        let mut survey =
+            SourceTopics::discover(shard, &mut client, &definition, self.filter, false).await?;
         survey
-            .apply(shard, &mut client, &definition, Some(now() + CREATION_TIME))
+            .apply(
+                shard,
+                &mut client,
+                &definition,
+                Some(now() + CREATION_TIME_LIMIT),
+            )
             .await;
         // The status reports the problems of other topics.
         let is_lost = |it: &&MirrorTopic| {
             shard
                 .metadata()
                 .cluster()
-                .topic_named(&it.topic.name)
+                .topic_by_name(&it.topic.name)
                 .is_none()
         };
         match local.iter().find(is_lost) {
@@ -394,8 +415,9 @@ impl Call<'_> {
     }
 
     fn audit(&self, message: &'static str, operation: Operation) {
-        let what = format!("{}: {:?}", self.name, self.scope.unwrap_or(".*"));
-        self.caller.audit_change(message, operation, "mirror", what);
+        let subject = format!("{}: {:?}", self.name, self.scope.unwrap_or(".*"));
+        self.caller
+            .audit_change(message, operation, "mirror", subject);
     }
 }
 
@@ -450,19 +472,19 @@ async fn measure(
         let response = client
             .call(shard, address, DescribeLogDirsRequest { topics: None })
             .await;
-        for found in response
+        for result in response
             .unwrap_or_default()
             .results
             .iter()
             .flat_map(|it| &it.topics)
         {
             let Some((topic, source)) = topics
-                .get_mut(&*found.name)
-                .zip(metadata.topics.get(&found.name))
+                .get_mut(&*result.name)
+                .zip(metadata.topics.get(&result.name))
             else {
                 continue;
             };
-            for it in found.partitions.iter().filter(|it| !it.is_future_key) {
+            for it in result.partitions.iter().filter(|it| !it.is_future_key) {
                 if metadata
                     .leader(source, it.partition_index)
                     .is_ok_and(|(leader, _)| leader == address)

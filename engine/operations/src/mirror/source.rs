@@ -18,7 +18,7 @@ use super::link::{Link, Subscription};
 
 /// How long a Metadata request waits for further partitions, and after a failed one.
 const LOOKUP_DELAY: Duration = Duration::from_millis(50);
-const FAILED_LOOKUP_PAUSE: Duration = Duration::from_millis(500);
+const LOOKUP_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Minimum interval between a source's warnings in the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -111,7 +111,7 @@ impl Source {
             let has_failed = lookup.result.get_or_init(|| result).is_err();
             lookup.finished.raise(());
             if has_failed {
-                sleep(FAILED_LOOKUP_PAUSE).await;
+                sleep(LOOKUP_BACKOFF).await;
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) struct SourceEnds {
 }
 
 impl SourceEnds {
-    pub(super) async fn of(
+    pub(super) async fn fetch(
         shard: &Shard,
         client: &mut SourceClient,
         topics: &[MirrorTopic],
@@ -50,17 +50,17 @@ impl SourceEnds {
         Ok(Self { metadata, ends })
     }
 
-    /// Like [`Self::of`], but gives up before a command's request would.
-    pub(super) async fn promptly(
+    /// Like [`Self::fetch`], but gives up before a command's request would.
+    pub(super) async fn fetch_with_timeout(
         shard: &Shard,
         client: &mut SourceClient,
         topics: &[MirrorTopic],
     ) -> Result<Self, Rejection> {
-        let late = async {
+        let timed_out = async {
             sleep(SOURCE_TIMEOUT).await;
             Err(failure("the source does not respond"))
         };
-        or(Self::of(shard, client, topics), late).await
+        or(Self::fetch(shard, client, topics), timed_out).await
     }
 
     pub(super) fn end(&self, topic: &MirrorTopic, log: LogId) -> Option<u64> {
@@ -144,7 +144,7 @@ pub(super) async fn page(
     mut topics: Vec<MirrorTopic>,
     after: Option<String>,
 ) -> Result<MirrorStatus, Rejection> {
-    let definition = Definition::of(shard, name)?;
+    let definition = Definition::load(shard, name)?;
     topics.retain(|it| after.as_deref() < Some(&it.topic.name));
     let mut status = MirrorStatus {
         mirror: name.to_owned(),
@@ -154,7 +154,7 @@ pub(super) async fn page(
     };
     topics.truncate(PAGE_LEN);
     let mut client = SourceClient::new(name);
-    let source = SourceEnds::promptly(shard, &mut client, &topics).await;
+    let source = SourceEnds::fetch_with_timeout(shard, &mut client, &topics).await;
     let source = source.inspect_err(|it| status.problems.push(it.message.clone()));
     let (source, positions) = (
         source.unwrap_or_default(),
@@ -165,7 +165,7 @@ pub(super) async fn page(
         .map(|it| source.status(it, &positions))
         .collect();
     let query = PeerQuery::Supervision(name.to_owned());
-    match peers::call(shard, supervisor::responsible(shard), query).await {
+    match peers::call(shard, supervisor::supervising_broker(shard), query).await {
         Ok(PeerResponse::Supervision(report)) => {
             status.groups_age_ms = report.groups_age_ms;
             for problem in report.problems {

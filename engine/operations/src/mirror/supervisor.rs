@@ -24,7 +24,7 @@ use super::client::SourceClient;
 use super::copy::age_ms;
 use super::definition::{Definition, pattern, set_stage, topics_of};
 use super::peers::{self, PeerQuery, PeerResponse, positions_of};
-use super::topics::Survey;
+use super::topics::SourceTopics;
 use super::{Mirrors, access, groups, status};
 
 const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,13 +37,13 @@ const MAX_PROBLEMS: usize = 100;
 /// The mirrors that this broker supervises.
 #[derive(Default)]
 pub(super) struct Supervisor {
-    mirrors: RefCell<BTreeMap<String, Rc<Supervised>>>,
+    mirrors: RefCell<BTreeMap<String, Rc<SupervisedMirror>>>,
     has_layout: Cell<bool>,
 }
 
-struct Supervised {
+struct SupervisedMirror {
     /// Lets one copy of group offsets run at a time, so that none replaces a later one.
-    group_turn: MemoryBudget,
+    group_copy_lock: MemoryBudget,
     ended: Signal<()>,
     /// Notified when the metadata changes.
     changed: Notify,
@@ -74,7 +74,13 @@ pub(super) type GroupsResult = (Vec<GroupCopy>, Vec<String>);
 
 impl GroupsRequest {
     pub(super) async fn send(self, shard: &Rc<Shard>) -> Result<GroupsResult, Rejection> {
-        match peers::call(shard, responsible(shard), PeerQuery::CopyGroups(self)).await? {
+        match peers::call(
+            shard,
+            supervising_broker(shard),
+            PeerQuery::CopyGroups(self),
+        )
+        .await?
+        {
             PeerResponse::Groups(result) => Ok(result),
             _ => Err(peers::unexpected()),
         }
@@ -93,20 +99,20 @@ impl Supervisor {
             shard.spawn(async move { drop(task.prepare_mirror_layout().await) });
         }
         let cluster = shard.metadata().cluster().clone();
-        let is_responsible = responsible(shard) == Some(shard.broker());
+        let is_responsible = supervising_broker(shard) == Some(shard.broker());
         let mut mirrors = this.mirrors.borrow_mut();
         mirrors.retain(|name, it| {
-            let stays = is_responsible && !cluster.mirror(name).is_empty();
-            match stays {
+            let should_keep = is_responsible && !cluster.mirror(name).is_empty();
+            match should_keep {
                 true => it.changed.notify(),
                 false => it.ended.raise(()),
             }
-            stays
+            should_keep
         });
         for name in cluster.mirrors().filter(|_| is_responsible) {
             if !mirrors.contains_key(name) {
-                let mirror = Rc::new(Supervised {
-                    group_turn: MemoryBudget::new(1, usize::MAX),
+                let mirror = Rc::new(SupervisedMirror {
+                    group_copy_lock: MemoryBudget::new(1, usize::MAX),
                     ended: Signal::default(),
                     changed: Notify::default(),
                     topic_problems: RefCell::default(),
@@ -153,14 +159,14 @@ impl Supervisor {
             )
         };
         let mirror = mirror.ok_or_else(moved)?;
-        let _turn = mirror.group_turn.acquire(1).await;
-        let selected = pattern(&Definition::of(&shard, &name)?.selection.groups)?;
+        let _permit = mirror.group_copy_lock.acquire(1).await;
+        let selected = pattern(&Definition::load(&shard, &name)?.selection.groups)?;
         let is_selected = |name: &str| match &groups {
             Some(names) => names.iter().any(|it| it == name),
             None => selected.matches(name),
         };
-        let only = topics.as_deref().map(pattern).transpose()?;
-        let topics = topics_of(&shard, &name, only.as_ref());
+        let filter = topics.as_deref().map(pattern).transpose()?;
+        let topics = topics_of(&shard, &name, filter.as_ref());
         let (mut client, mut problems) = (SourceClient::new(&name), Vec::new());
         let copies = groups::copy(&shard, &mut client, &topics, &is_selected, &mut problems);
         let copies = Box::pin(copies).await?;
@@ -179,7 +185,7 @@ impl Supervisor {
 }
 
 /// Returns the broker that supervises all mirrors.
-pub(super) fn responsible(shard: &Shard) -> Option<BrokerId> {
+pub(super) fn supervising_broker(shard: &Shard) -> Option<BrokerId> {
     let cluster = shard.metadata().cluster();
     cluster
         .brokers()
@@ -187,7 +193,7 @@ pub(super) fn responsible(shard: &Shard) -> Option<BrokerId> {
         .find(|id| cluster.is_active(*id))
 }
 
-impl Supervised {
+impl SupervisedMirror {
     async fn run(self: Rc<Self>, shard: Rc<Shard>, name: String) {
         let work = async {
             shard.joined().wait().await;
@@ -218,9 +224,9 @@ impl Supervised {
         let mut client = SourceClient::new(name);
         loop {
             let started_at = clock::timestamp();
-            let turn = self.group_turn.acquire(1).await;
+            let permit = self.group_copy_lock.acquire(1).await;
             let result = copy_groups(shard, &mut client).await;
-            drop(turn);
+            drop(permit);
             if matches!(result, Ok((true, _))) {
                 self.groups_copied_at.set(Some(started_at));
             }
@@ -253,12 +259,12 @@ async fn copy_topics(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
 ) -> Result<Vec<String>, Rejection> {
-    let definition = Definition::of(shard, &client.name)?;
+    let definition = Definition::load(shard, &client.name)?;
     let mut topics = topics_of(shard, &client.name, None);
     let is_needed = !definition.is_halted || topics.iter().any(|it| it.state.stage.copies());
     let mut problems = Vec::new();
     if is_needed {
-        let mut survey = Survey::of(shard, client, &definition, None, false).await?;
+        let mut survey = SourceTopics::discover(shard, client, &definition, None, false).await?;
         // The source's denials must be in force before the records of a new topic arrive.
         problems = Box::pin(access::follow(shard, client, &definition)).await;
         survey.apply(shard, client, &definition, None).await;
@@ -267,7 +273,7 @@ async fn copy_topics(
     // A source that has been retired is no problem.
     topics.retain(|it| it.state.stage == MirrorStage::Promoted);
     if !topics.is_empty()
-        && let Ok(source) = status::SourceEnds::of(shard, client, &topics).await
+        && let Ok(source) = status::SourceEnds::fetch(shard, client, &topics).await
     {
         let positions = positions_of(shard, &topics).await;
         let grown = topics.iter().filter_map(|it| {
@@ -284,7 +290,7 @@ async fn copy_groups(
     shard: &Rc<Shard>,
     client: &mut SourceClient,
 ) -> Result<(bool, Vec<String>), Rejection> {
-    let selected = Definition::of(shard, &client.name)?.selection.groups;
+    let selected = Definition::load(shard, &client.name)?.selection.groups;
     let topics = topics_of(shard, &client.name, None);
     if selected.is_empty() || !topics.iter().any(|it| it.state.stage.copies()) {
         return Ok((false, Vec::new()));
@@ -313,11 +319,11 @@ async fn copy_groups(
 }
 
 /// Replaces the problems of a task, and logs the first if it is new.
-fn publish(mirror: &str, known: &RefCell<Vec<String>>, result: Result<Vec<String>, Rejection>) {
+fn publish(mirror: &str, current: &RefCell<Vec<String>>, result: Result<Vec<String>, Rejection>) {
     let mut problems = result.unwrap_or_else(|error| vec![error.message]);
     problems.truncate(MAX_PROBLEMS);
-    if let Some(problem) = problems.iter().find(|it| !known.borrow().contains(it)) {
+    if let Some(problem) = problems.iter().find(|it| !current.borrow().contains(it)) {
         millrace_log::warn!(%mirror, %problem, "a mirror has a problem");
     }
-    known.replace(problems);
+    current.replace(problems);
 }

@@ -38,7 +38,7 @@ const TOPICS_PER_REQUEST: usize = 200;
 const TOPIC: i8 = 2;
 
 /// The topics of a source that a mirror copies or would add.
-pub(super) struct Survey {
+pub(super) struct SourceTopics {
     /// Has only those topics.
     pub(super) metadata: SourceMetadata,
     settings: BTreeMap<String, Vec<(String, String)>>,
@@ -50,23 +50,23 @@ pub(super) struct Survey {
     pub(super) notes: Vec<String>,
 }
 
-impl Survey {
-    /// Reads the source's topics that match `only`. With `adopts`, a local topic of the same name
+impl SourceTopics {
+    /// Reads the source's topics that match `filter`. With `adopts`, a local topic of the same name
     /// is no obstacle.
-    pub(super) async fn of(
+    pub(super) async fn discover(
         shard: &Rc<Shard>,
         client: &mut SourceClient,
         definition: &Definition,
-        only: Option<&Pattern>,
+        filter: Option<&Pattern>,
         adopts: bool,
     ) -> Result<Self, Rejection> {
         let mut survey = Self::new(client.metadata(shard, None).await?);
-        let is_wanted = |name: &str| only.is_none_or(|it| it.matches(name));
-        survey.metadata.topics.retain(|name, _| is_wanted(name));
+        let is_selected = |name: &str| filter.is_none_or(|it| it.matches(name));
+        survey.metadata.topics.retain(|name, _| is_selected(name));
         survey.select(shard, &client.name, definition, adopts)?;
         survey.read_all_settings(shard, client).await?;
         for (name, source) in &survey.metadata.topics {
-            let local = shard.metadata().cluster().topic_named(name).cloned();
+            let local = shard.metadata().cluster().topic_by_name(name).cloned();
             if let Some(local) = local.filter(|it| it.mirror_stage().is_none()) {
                 match check_origin(shard, client, &survey.metadata, source, &local).await {
                     Ok(()) if adopts => survey.adopted.push(local.id),
@@ -136,7 +136,7 @@ impl Survey {
         let is_followed = |it: &ClusterTopic| it.mirror_stage().is_some();
         let mut access = None;
         for (name, source) in &self.metadata.topics {
-            let local = shard.metadata().cluster().topic_named(name).cloned();
+            let local = shard.metadata().cluster().topic_by_name(name).cloned();
             if !local.as_ref().is_some_and(is_followed) {
                 let plan = match &access {
                     Some(plan) => plan,
@@ -171,7 +171,7 @@ impl Survey {
                 shard
                     .metadata()
                     .cluster()
-                    .topic_named(name)
+                    .topic_by_name(name)
                     .is_some_and(is_followed)
             };
             if let Err(error) = result
@@ -204,7 +204,7 @@ impl Survey {
         let excluded = pattern(&definition.selection.exclude)?;
         let cluster = shard.metadata().cluster();
         self.metadata.topics.retain(|name, source| {
-            let local = cluster.topic_named(name);
+            let local = cluster.topic_by_name(name);
             let state = local.and_then(ClusterTopic::mirror);
             if let Some(state) = state.filter(|it| it.mirror == mirror && !definition.is_earlier(it))
                 && !(adopts && state.stage == MirrorStage::Promoted)
@@ -265,7 +265,7 @@ impl Survey {
             let name = visible(&result.resource_name, 300);
             let checked = check(result.error_code, "DescribeConfigs", None);
             let checked = checked.map_err(|error| error.message);
-            match checked.and_then(|()| SourceSettings::of(&result.configs)) {
+            match checked.and_then(|()| SourceSettings::from_entries(&result.configs)) {
                 Ok(SourceSettings { copied, unknown }) => {
                     self.notes.extend(unknown.iter().map(|it| {
                         format!(
@@ -347,13 +347,13 @@ impl TopicCopy<'_> {
         if !changes.is_empty() {
             propose(self.shard, MirrorChange::Configure { topic, changes }).await?;
         }
-        if let Some(more @ 1..) = self.partitions().checked_sub(present) {
+        if let Some(additional @ 1..) = self.partitions().checked_sub(present) {
             let replication = local.replication() as usize;
-            let assignments = self
-                .shard
-                .metadata()
-                .cluster()
-                .place(topic, more, replication)?;
+            let assignments =
+                self.shard
+                    .metadata()
+                    .cluster()
+                    .place(topic, additional, replication)?;
             let grow = MirrorChange::Grow {
                 topic,
                 present,

@@ -21,10 +21,10 @@ use super::link::{NAMED_FETCH_VERSION, RESPONSE_BYTES};
 use crate::log_io::headers;
 
 /// How long one request compares.
-const DURATION: Duration = Duration::from_secs(3);
+const TIME_LIMIT: Duration = Duration::from_secs(3);
 
 /// The pause after a response without records, which quotas and remote reads cause.
-const EMPTY_PAUSE: Duration = Duration::from_millis(100);
+const EMPTY_RESPONSE_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Compares from `from`, or from the later log start offset, for a few seconds.
 pub(super) async fn compare_part(
@@ -59,14 +59,14 @@ pub(super) async fn compare_part(
         copied_end.min(source_end),
     );
     let mut result = Verification::default();
-    while next < end && result.difference.is_none() && elapsed(started_at) < DURATION {
+    while next < end && result.difference.is_none() && elapsed(started_at) < TIME_LIMIT {
         let position = FetchPosition {
             topic_id: TopicId::default(),
             leader_epoch,
             offset: next,
         };
         let mut session = FetchSession::default();
-        session.want(key.clone(), position, true);
+        session.add(key.clone(), position, true);
         let mut request = session.request(0, RESPONSE_BYTES);
         // The source keeps no session for this request.
         request.session_epoch = -1;
@@ -85,7 +85,7 @@ pub(super) async fn compare_part(
             .collect();
         let mut source = source.map_err(|fault| failure(fault.to_string()))?;
         let Some(last) = source.last().map(end_of).filter(|last| *last > next) else {
-            sleep(EMPTY_PAUSE).await;
+            sleep(EMPTY_RESPONSE_BACKOFF).await;
             continue;
         };
         let range = next..last.min(end);

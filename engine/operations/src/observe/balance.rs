@@ -85,7 +85,7 @@ async fn describe(shard: &Shard, plan: &Plan, may_describe: TopicFilter<'_>) -> 
             .iter()
             .map(|it| it.bytes)
             .fold(0, u64::saturating_add),
-        in_progress: cluster.moving(),
+        in_progress: cluster.active_reassignments(),
         pinned_topics,
         notes: plan.blockers.iter().map(ToString::to_string).collect(),
     }

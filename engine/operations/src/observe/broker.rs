@@ -59,7 +59,7 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
     let status = shard.controller().status().await.ok();
     let now = clock::timestamp().0 / 1000;
     let config = shard.config();
-    let ends = shard.certificates().ends();
+    let expiries = shard.certificates().ends();
     let space = file_system::space(&config.data_dir).ok();
     BrokerReport {
         io: millrace_runtime::kind().to_string(),
@@ -71,7 +71,7 @@ async fn broker(shard: &Rc<Shard>) -> BrokerReport {
             free: space.usable,
         }),
         storage: storage_status::summary(shard).await.ok(),
-        certificates: ends
+        certificates: expiries
             .into_iter()
             .map(|(certificate, end)| CertificateEnd {
                 certificate,

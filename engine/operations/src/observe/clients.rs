@@ -18,7 +18,7 @@ pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let mut clients = gather(shard).await?;
-    clients.sort_by(|a, b| b.slowness_ms().total_cmp(&a.slowness_ms()));
+    clients.sort_by(|a, b| b.delay_ms().total_cmp(&a.delay_ms()));
     clients.truncate(limit);
     let sections = HistReport::parse(shard, &Query::parse("format=json", HistReport::KEYS)?)?;
     let latencies = sections[0].collect(shard).await?;
@@ -36,15 +36,15 @@ pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page
 /// Collects the recent client reports from all shards.
 #[boxed]
 pub async fn gather(shard: &Rc<Shard>) -> Result<Vec<ClientEntry>, Rejection> {
-    let mut all = Vec::new();
-    let here = async |shard: Rc<Shard>| {
+    let mut reports = Vec::new();
+    let collect_local = async |shard: Rc<Shard>| {
         let services = shard.services().iter();
         services
             .flat_map(|service| service.pushed_client_metrics())
             .collect::<Vec<_>>()
     };
-    for of_one in shard.on_all(here).await {
-        all.extend(of_one?);
+    for of_one in shard.on_all(collect_local).await {
+        reports.extend(of_one?);
     }
-    Ok(all)
+    Ok(reports)
 }

@@ -26,45 +26,45 @@ const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 5000;
 
 /// Interval between the two samples.
-const WATCHED: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page, PageError> {
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?.min(MAX_LIMIT);
     let requested = shards(shard, query.value("shard"))?;
     let (before, started_at) = (gather(shard, &requested).await?, millrace_runtime::now());
-    sleep(WATCHED).await;
+    sleep(SAMPLE_INTERVAL).await;
     let (now, seconds) = (
         gather(shard, &requested).await?,
         millrace_runtime::elapsed(started_at).as_secs_f64(),
     );
     let items = before.len() + now.len();
-    let show = move || {
+    let render = move || {
         let document = document(before, now, seconds, limit);
         match as_json {
             true => json(&document),
             false => text(document.to_string()),
         }
     };
-    Ok(offload(items, show).await)
+    Ok(offload(items, render).await)
 }
 
 pub(super) async fn gather(
     shard: &Rc<Shard>,
     requested: &[ShardId],
 ) -> Result<Vec<Connected>, Rejection> {
-    let mut all = Vec::new();
+    let mut connections = Vec::new();
     for owner in requested {
-        let here = async |shard: Rc<Shard>| {
-            let mut here = Vec::new();
+        let local = async |shard: Rc<Shard>| {
+            let mut local = Vec::new();
             for service in shard.services().iter() {
-                here.extend(service.connected(&shard).await);
+                local.extend(service.connected(&shard).await);
             }
-            here
+            local
         };
-        all.extend(shard.on(*owner, here).await?);
+        connections.extend(shard.on(*owner, local).await?);
     }
-    Ok(all)
+    Ok(connections)
 }
 
 /// Lists the current connections, busiest first, with their rates since `before`.

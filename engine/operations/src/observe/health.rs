@@ -18,7 +18,7 @@ use millrace_replication::cluster::{BrokerState, DiskFault};
 use millrace_runtime::sleep;
 use millrace_shard::clock;
 use millrace_shard::metrics::Counter;
-use millrace_shard::shard::services::{Blocked, BlockedClients};
+use millrace_shard::shard::services::{BlockedClients, UnavailablePartition};
 use millrace_shard::shard::{Shard, recovery};
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ enum Form {
 const BLOCKED: &str = "blocked";
 
 /// Maximum number of partitions listed by `/readyz`, whose response should stay short.
-const NAMED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// Default number of partitions listed by `/troubles`.
 const DEFAULT_LIMIT: usize = 1000;
@@ -64,7 +64,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
     if shard.check_joined().is_err() {
         return Some("the broker has not joined its cluster yet");
     }
-    if let Some(awaited) = crate::operations::awaited_security(shard) {
+    if let Some(awaited) = crate::operations::missing_security(shard) {
         return Some(awaited);
     }
     // A standalone broker cannot be fenced.
@@ -84,7 +84,7 @@ pub(crate) fn not_ready(shard: &Shard) -> Option<&'static str> {
 pub async fn readiness(shard: &Rc<Shard>, is_verbose: bool) -> ProblemsDocument {
     let limit = match is_verbose {
         true => DEFAULT_LIMIT,
-        false => NAMED,
+        false => MAX_LISTED,
     };
     let too_long = async {
         sleep(RESPONSE_TIMEOUT).await;
@@ -105,8 +105,9 @@ pub async fn not_in_sync(shard: &Shard) -> Option<String> {
     let (mut missing, mut time_slice) = (0_u32, TimeSlice::default());
     for topic in cluster.topics() {
         for (_, partition) in topic.logs() {
-            let is_held = partition.replicas.contains(&this) && !partition.adding.contains(&this);
-            missing += u32::from(is_held && !partition.in_sync.contains(&this));
+            let is_replica =
+                partition.replicas.contains(&this) && !partition.adding.contains(&this);
+            missing += u32::from(is_replica && !partition.in_sync.contains(&this));
             time_slice.proceed().await;
         }
     }
@@ -193,13 +194,13 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
         repairs.scrub_findings += found;
         repairs.log_repairs += repaired;
     }
-    let (ends, now) = (shard.certificates().ends(), clock::timestamp().0 / 1000);
-    let expiring = ends
+    let (expiries, now) = (shard.certificates().ends(), clock::timestamp().0 / 1000);
+    let expiring = expiries
         .into_iter()
         .filter_map(|(name, end)| CertificateExpiry::new(name, end - now));
     Ok(ProblemsDocument {
         storage: storage.problems(),
-        filling: storage.filling_directories(),
+        filling: storage.nearly_full_directories(),
         mirrors: crate::mirror::health(shard).await?,
         expiring: expiring.collect(),
         repairs: (repairs != RepairCounts::default()).then_some(repairs),
@@ -215,12 +216,12 @@ pub(crate) async fn broker_health(shard: &Rc<Shard>) -> Result<ProblemsDocument,
 /// Collects the partitions of all shards that are damaged, offline or out of space.
 #[boxed]
 pub async fn problems(shard: &Rc<Shard>) -> Result<Vec<ProblemEntry>, Rejection> {
-    let mut all = Vec::new();
-    let here = async |shard: Rc<Shard>| local_problems(&shard);
-    for of_one in shard.on_all(here).await {
-        all.extend(of_one?);
+    let mut problems = Vec::new();
+    let collect_local = async |shard: Rc<Shard>| local_problems(&shard);
+    for of_one in shard.on_all(collect_local).await {
+        problems.extend(of_one?);
     }
-    Ok(all)
+    Ok(problems)
 }
 
 /// The records that a broker keeps without serving them.
@@ -236,33 +237,37 @@ impl SetAside {
         shard: &Rc<Shard>,
         may_describe: TopicFilter<'_>,
     ) -> Result<Self, Rejection> {
-        let mut named = Vec::new();
+        let mut listed = Vec::new();
         for of_one in shard
             .on_all(async |it: Rc<Shard>| recovery::set_aside(&it))
             .await
         {
-            let all = of_one?
+            let entries = of_one?
                 .into_iter()
                 .map(|(log, message)| (shard.metadata().name(log.topic).to_string(), message));
-            named.extend(all.filter(|(topic, _)| may_describe(topic)));
+            listed.extend(entries.filter(|(topic, _)| may_describe(topic)));
         }
-        let total = named.len();
-        named.truncate(NAMED);
-        Ok(Self { named, total })
+        let total = listed.len();
+        listed.truncate(MAX_LISTED);
+        Ok(Self {
+            named: listed,
+            total,
+        })
     }
 
     /// Describes the first of them, and counts the rest.
     pub(crate) fn messages(&self, may_describe: TopicFilter<'_>) -> Vec<String> {
         let visible = self.named.iter().filter(|(topic, _)| may_describe(topic));
-        let mut all: Vec<_> = visible.map(|(_, message)| message.clone()).collect();
-        let more = self.total.saturating_sub(all.len());
-        all.extend((more > 0).then(|| format!("{more} more logs or ranges are not served")));
-        all
+        let mut messages: Vec<_> = visible.map(|(_, message)| message.clone()).collect();
+        let omitted = self.total.saturating_sub(messages.len());
+        messages
+            .extend((omitted > 0).then(|| format!("{omitted} more logs or ranges are not served")));
+        messages
     }
 }
 
 fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
-    let known = shard.problems().into_iter().map(|problem| ProblemEntry {
+    let reported = shard.problems().into_iter().map(|problem| ProblemEntry {
         topic: problem.topic.to_string(),
         partition: problem.partition.0,
         trouble: problem.kind.name().to_owned(),
@@ -270,7 +275,7 @@ fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
         message: problem.what.to_string(),
     });
     let offline = shard.offline().into_iter();
-    let offline = offline.map(|(log, rejection, since)| Blocked {
+    let offline = offline.map(|(log, rejection, since)| UnavailablePartition {
         log,
         clients: BlockedClients::All,
         since,
@@ -286,5 +291,5 @@ fn local_problems(shard: &Shard) -> Vec<ProblemEntry> {
         since_ms: it.since.0,
         message: it.message,
     });
-    known.chain(blocked).collect()
+    reported.chain(blocked).collect()
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_latency::{HeldBackDocument, HeldBackEntry, VERSION};
 use millrace_replication::Rejection;
-use millrace_shard::metrics::{HeldBackPartition, TransactionsReport};
+use millrace_shard::metrics::{BlockedPartition, TransactionsReport};
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::pace::offload;
 
@@ -44,13 +44,13 @@ pub(super) async fn respond(
 
 /// Returns the same data for the metrics.
 pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Rejection> {
-    let all = of_all_shards(shard).await?;
-    let late = all.iter().filter(|entry| entry.is_late).count() as u64;
-    let omitted = all.len().saturating_sub(DEFAULT_LIMIT) as u64;
-    let held_back = all
+    let entries = of_all_shards(shard).await?;
+    let overdue = entries.iter().filter(|entry| entry.is_late).count() as u64;
+    let omitted = entries.len().saturating_sub(DEFAULT_LIMIT) as u64;
+    let held_back = entries
         .into_iter()
         .take(DEFAULT_LIMIT)
-        .map(|entry| HeldBackPartition {
+        .map(|entry| BlockedPartition {
             lag: entry.lag(),
             topic: entry.topic,
             partition: entry.partition,
@@ -58,30 +58,30 @@ pub(super) async fn report(shard: &Rc<Shard>) -> Result<TransactionsReport, Reje
     Ok(TransactionsReport {
         held_back: held_back.collect(),
         omitted,
-        late,
+        overdue,
     })
 }
 
 /// Collects the partitions from all shards, oldest transaction first.
 pub(super) async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry>, Rejection> {
-    let mut all = Vec::new();
-    let here = async |shard: Rc<Shard>| held_back_here(&shard).await;
-    for of_one in shard.on_all(here).await {
-        all.extend(of_one?);
+    let mut entries = Vec::new();
+    let collect_local = async |shard: Rc<Shard>| local_held_back(&shard).await;
+    for of_one in shard.on_all(collect_local).await {
+        entries.extend(of_one?);
     }
-    let items = all.len();
-    Ok(offload(items, move || sorted(all)).await)
+    let items = entries.len();
+    Ok(offload(items, move || sorted(entries)).await)
 }
 
-fn sorted(mut all: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {
-    all.sort_by(|a, b| {
+fn sorted(mut entries: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {
+    entries.sort_by(|a, b| {
         let key = |entry: &HeldBackEntry| (entry.since_ms, entry.partition);
         key(a).cmp(&key(b)).then_with(|| a.topic.cmp(&b.topic))
     });
-    all
+    entries
 }
 
-async fn held_back_here(shard: &Shard) -> Vec<HeldBackEntry> {
+async fn local_held_back(shard: &Shard) -> Vec<HeldBackEntry> {
     let held_back = shard.held_back().await.into_iter();
     let entry = held_back.map(|(log, held_back)| HeldBackEntry {
         topic: shard.metadata().name(log.topic).to_string(),

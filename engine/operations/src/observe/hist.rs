@@ -69,7 +69,7 @@ pub(crate) struct HistReport {
 
 impl Window {
     fn name(self) -> String {
-        let names = WINDOWS.iter().filter(|(_, known)| *known == self);
+        let names = WINDOWS.iter().filter(|(_, window)| *window == self);
         names.map(|(name, _)| *name).collect()
     }
 }
@@ -109,7 +109,7 @@ impl Report for HistReport {
     }
 
     async fn collect(&self, shard: &Rc<Shard>) -> Result<Document, PageError> {
-        let mut all = Document {
+        let mut merged = Document {
             version: VERSION,
             window: self.window.name(),
             topic: self.topic.map(|id| shard.metadata().name(id).to_string()),
@@ -118,26 +118,26 @@ impl Report for HistReport {
         let mut uptime = None;
         for owners in shards(shard, self.shard.as_deref())?.chunks(MAX_CONCURRENT_SHARDS) {
             let calls = owners.iter().map(|owner| {
-                let wanted = self.clone();
-                shard.on(*owner, move |owner| gather(owner, wanted))
+                let report = self.clone();
+                shard.on(*owner, move |owner| gather(owner, report))
             });
             let parts = join::all(calls, MAX_CONCURRENT_SHARDS).await.into_iter();
             let parts = parts
                 .map(|part| part?)
                 .collect::<Result<Vec<_>, PageError>>()?;
-            all.uptime_seconds = *uptime.get_or_insert(parts[0].uptime_seconds);
-            let items = parts.iter().chain([&all]).map(Document::buckets).sum();
+            merged.uptime_seconds = *uptime.get_or_insert(parts[0].uptime_seconds);
+            let items = parts.iter().chain([&merged]).map(Document::buckets).sum();
             let merge = move || {
-                parts.iter().for_each(|part| all.merge(part));
-                all
+                parts.iter().for_each(|part| merged.merge(part));
+                merged
             };
-            all = offload(items, merge).await;
+            merged = offload(items, merge).await;
         }
-        Ok(all)
+        Ok(merged)
     }
 
     fn path(&self, query: &Query<'_>) -> String {
-        let rest = query.only(&["shard", "stage", "topic", "per"]);
+        let rest = query.format_subset(&["shard", "stage", "topic", "per"]);
         format!("/hist?format=json&window={}{rest}", self.window.name())
     }
 
@@ -154,8 +154,8 @@ impl Report for HistReport {
         document.shards.iter_mut().for_each(|it| it.broker = broker);
     }
 
-    fn merge(&self, all: &mut Document, other: Document) {
-        all.merge(&other);
+    fn merge(&self, merged: &mut Document, other: Document) {
+        merged.merge(&other);
     }
 
     fn coverage(document: &mut Document) -> &mut Coverage {
@@ -207,11 +207,11 @@ pub(super) fn stage(query: &Query<'_>) -> Result<Option<Stage>, PageError> {
     let Some(name) = query.value("stage") else {
         return Ok(None);
     };
-    let stage = Stage::named(name).ok_or_else(|| {
-        let all: Vec<&str> = Stage::ALL.iter().map(|stage| stage.name()).collect();
+    let stage = Stage::from_name(name).ok_or_else(|| {
+        let names: Vec<&str> = Stage::ALL.iter().map(|stage| stage.name()).collect();
         PageError::Query(format!(
             "stage must be one of {}, not `{name}`",
-            all.join(", ")
+            names.join(", ")
         ))
     })?;
     Ok(Some(stage))
@@ -222,17 +222,17 @@ pub(super) fn topic(shard: &Shard, query: &Query<'_>) -> Result<Option<TopicId>,
         return Ok(None);
     };
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic_named(name);
+    let topic = cluster.topic_by_name(name);
     let missing = || PageError::Missing(format!("topic `{name}` does not exist"));
     topic.map(|topic| Some(topic.id)).ok_or_else(missing)
 }
 
 /// Collects a shard's result on that shard. May yield after each histogram.
-async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageError> {
+async fn gather(shard: Rc<Shard>, report: HistReport) -> Result<Document, PageError> {
     let (latencies, now) = (shard.metrics().latencies(), millrace_runtime::now());
-    let watched = watch(&shard, wanted.topic)?;
+    let watched = watch(&shard, report.topic)?;
     let uptime = now.saturating_duration_since(shard.started_at());
-    let (base, length) = match wanted.window {
+    let (base, length) = match report.window {
         Window::Start => (None, watched),
         Window::Minutes(minutes) => latencies.base(MINUTE * minutes, now).unzip(),
     };
@@ -242,27 +242,27 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
         ..Document::default()
     };
     let mut time_slice = TimeSlice::default();
-    for &stage in wanted
+    for &stage in report
         .stage
         .as_ref()
         .map_or(Stage::ALL, std::slice::from_ref)
     {
         time_slice.proceed().await;
-        if stage == Stage::Remote && wanted.stage.is_none() && !shard.tiering().has_stores() {
+        if stage == Stage::Remote && report.stage.is_none() && !shard.tiering().has_stores() {
             continue;
         }
         let before = base.as_ref().map(|it| it.stage(stage)).unwrap_or_default();
-        let counts = latencies.counts(wanted.topic, stage).since(&before);
+        let counts = latencies.counts(report.topic, stage).since(&before);
         document.stages.push(StageCounts::new(stage, counts));
     }
-    if wanted.stage.is_none() {
-        let all = latencies.breakdown(wanted.topic);
+    if report.stage.is_none() {
+        let breakdown = latencies.breakdown(report.topic);
         document.breakdown = base
             .as_ref()
-            .map(|it| all.since(it.breakdown()))
-            .unwrap_or(all);
+            .map(|it| breakdown.since(it.breakdown()))
+            .unwrap_or(breakdown);
     }
-    if wanted.stage.is_none() && wanted.topic.is_none() {
+    if report.stage.is_none() && report.topic.is_none() {
         for (api, latency) in latencies.requests() {
             time_slice.proceed().await;
             let before = base.as_ref().map(|it| it.request(api)).unwrap_or_default();
@@ -270,15 +270,15 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
             document.requests.insert(api.to_owned(), counts);
         }
     }
-    if wanted.per_shard {
+    if report.per_shard {
         shard.gather().await;
         let mut stages = document.stages.clone();
-        if wanted.rounds_shards {
+        if report.rounds_shards {
             stages
                 .iter_mut()
                 .for_each(|it| it.latency = it.latency.rounded(SHARD_BITS));
         }
-        document.shards.push(counted(&shard, stages));
+        document.shards.push(with_counters(&shard, stages));
     }
     Ok(document)
 }
@@ -287,10 +287,10 @@ async fn gather(shard: Rc<Shard>, wanted: HistReport) -> Result<Document, PageEr
 pub(super) fn watch(shard: &Shard, topic: Option<TopicId>) -> Result<Option<Duration>, PageError> {
     let latencies = shard.metrics().latencies();
     let watched = topic.map(|topic| latencies.watch(topic, millrace_runtime::now()));
-    watched.transpose().map_err(too_many)
+    watched.transpose().map_err(watch_limit_error)
 }
 
-fn too_many(_: TooManyWatched) -> PageError {
+fn watch_limit_error(_: TooManyWatched) -> PageError {
     PageError::Busy(format!(
         "{MAX_WATCHED_TOPICS} topics are already being recorded; recording stops {} minutes after a topic's last query",
         WATCH_TIME.as_secs() / 60
@@ -298,7 +298,7 @@ fn too_many(_: TooManyWatched) -> PageError {
 }
 
 /// Returns the shard's counters and gauges, with the given latencies.
-fn counted(shard: &Shard, stages: Vec<StageCounts>) -> ShardDocument {
+fn with_counters(shard: &Shard, stages: Vec<StageCounts>) -> ShardDocument {
     let metrics = shard.metrics();
     let counters = Counter::ALL.iter();
     let counters = counters.map(|counter| (counter.name().to_owned(), metrics.counter(*counter)));

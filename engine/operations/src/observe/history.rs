@@ -34,28 +34,31 @@ impl Report for HistoryReport {
     async fn collect(&self, shard: &Rc<Shard>) -> Result<HistoryDocument, PageError> {
         let Self { stage, topic } = *self;
         let now_ms = system_ms();
-        let here = async move |shard: Rc<Shard>| {
+        let collect_local = async move |shard: Rc<Shard>| {
             hist::watch(&shard, topic)?;
             Ok::<_, PageError>(shard.metrics().latencies().history(topic, stage, now_ms))
         };
-        let (mut all, mut pace) = (HistoryDocument::new(stage, now_ms), shard.pace());
-        for part in shard.on_all(here).await {
-            all.merge(&part??);
+        let (mut merged, mut pace) = (HistoryDocument::new(stage, now_ms), shard.pace());
+        for part in shard.on_all(collect_local).await {
+            merged.merge(&part??);
             pace.steps(STEPS).await;
         }
-        Ok(all)
+        Ok(merged)
     }
 
     fn path(&self, query: &Query<'_>) -> String {
-        format!("/history?format=json{}", query.only(&["stage", "topic"]))
+        format!(
+            "/history?format=json{}",
+            query.format_subset(&["stage", "topic"])
+        )
     }
 
     fn label(&self, document: &mut HistoryDocument, broker: u32) {
         document.brokers = covering(broker);
     }
 
-    fn merge(&self, all: &mut HistoryDocument, other: HistoryDocument) {
-        all.merge(&other);
+    fn merge(&self, merged: &mut HistoryDocument, other: HistoryDocument) {
+        merged.merge(&other);
     }
 
     fn coverage(document: &mut HistoryDocument) -> &mut Coverage {

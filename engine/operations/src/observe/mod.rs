@@ -130,7 +130,7 @@ pub(crate) async fn render_local_page(
         "/replicas" => {
             replicas::respond(shard, &Query::parse(query, replicas::KEYS)?, may_describe).await
         }
-        "/single-replicas" => Ok(replicas::single(shard, may_describe).await),
+        "/single-replicas" => Ok(replicas::single_replicas(shard, may_describe).await),
         "/balance" => Box::pin(balance::respond(shard, may_describe)).await,
         "/storage" => {
             storage::respond(shard, &Query::parse(query, storage::KEYS)?, may_describe).await
@@ -145,8 +145,9 @@ pub(crate) async fn render_local_page(
 async fn console(shard: &Rc<Shard>) -> Result<String, PageError> {
     let serving = async |shard: Rc<Shard>| shard.http();
     let address = shard.on(ShardId(0), serving).await?;
-    let none = || PageError::Missing("HTTP is disabled on this broker: `http` is none".to_owned());
-    let address = address.ok_or_else(none)?;
+    let http_disabled =
+        || PageError::Missing("HTTP is disabled on this broker: `http` is none".to_owned());
+    let address = address.ok_or_else(http_disabled)?;
     Ok(match shard.config().https() {
         Some(_) => format!("https://{address}"),
         None => address.to_string(),
@@ -168,12 +169,12 @@ fn shards(shard: &Shard, selected: Option<&str>) -> Result<Vec<ShardId>, PageErr
         return Ok(shard.all_shards().collect());
     };
     let number: Option<u8> = text.parse().ok();
-    let known = number.filter(|number| *number < shard.shards().get());
-    let known = known.ok_or_else(|| {
+    let valid = number.filter(|number| *number < shard.shards().get());
+    let valid = valid.ok_or_else(|| {
         let last = shard.shards().get() - 1;
         PageError::Missing(format!("there is no shard `{text}`, only 0 to {last}"))
     })?;
-    Ok(vec![ShardId(known)])
+    Ok(vec![ShardId(valid)])
 }
 
 fn json(value: &impl serde::Serialize) -> Page {

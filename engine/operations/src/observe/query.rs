@@ -14,13 +14,13 @@ impl<'a> Query<'a> {
     /// needs it.
     ///
     /// # Errors
-    /// A parameter is not in `known` or occurs twice.
-    pub(crate) fn parse(text: &'a str, known: &[&str]) -> Result<Self, PageError> {
+    /// A parameter is not in `keys` or occurs twice.
+    pub(crate) fn parse(text: &'a str, keys: &[&str]) -> Result<Self, PageError> {
         let mut pairs: Vec<(&str, &str)> = Vec::new();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if !known.contains(&name) {
-                let message = format!("`{name}` is not one of {}", known.join(", "));
+            if !keys.contains(&name) {
+                let message = format!("`{name}` is not one of {}", keys.join(", "));
                 return Err(PageError::Query(message));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
@@ -40,7 +40,7 @@ impl<'a> Query<'a> {
     }
 
     /// Formats those of the named parameters that are present, each with a leading `&`.
-    pub(super) fn only(&self, names: &[&str]) -> String {
+    pub(super) fn format_subset(&self, names: &[&str]) -> String {
         let pairs = self.pairs.iter().filter(|(name, _)| names.contains(name));
         pairs
             .flat_map(|(name, value)| ["&", name, "=", value])
@@ -64,16 +64,20 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// The value is not one of the choices.
-    pub(super) fn one_of<T: Copy>(&self, name: &str, all: &[(&str, T)]) -> Result<T, PageError> {
+    pub(super) fn one_of<T: Copy>(
+        &self,
+        name: &str,
+        choices: &[(&str, T)],
+    ) -> Result<T, PageError> {
         let Some(value) = self.value(name) else {
-            return Ok(all[0].1);
+            return Ok(choices[0].1);
         };
-        let mut known = all.iter().filter(|(text, _)| *text == value);
-        known.next().map(|(_, meaning)| *meaning).ok_or_else(|| {
-            let all: Vec<&str> = all.iter().map(|(text, _)| *text).collect();
+        let mut matches = choices.iter().filter(|(text, _)| *text == value);
+        matches.next().map(|(_, choice)| *choice).ok_or_else(|| {
+            let choices: Vec<&str> = choices.iter().map(|(text, _)| *text).collect();
             PageError::Query(format!(
                 "{name} must be one of {}, not `{value}`",
-                all.join(", ")
+                choices.join(", ")
             ))
         })
     }
@@ -86,24 +90,24 @@ mod tests {
 
     #[test]
     fn names_must_be_known_and_unique() {
-        let known = ["stage", "shard"];
-        let query = Query::parse("stage=ack&shard=1", &known).unwrap();
+        let keys = ["stage", "shard"];
+        let query = Query::parse("stage=ack&shard=1", &keys).unwrap();
         assert_eq!(query.value("stage"), Some("ack"));
         assert_eq!(query.value("topic"), None);
-        assert!(Query::parse("", &known).unwrap().pairs.is_empty());
+        assert!(Query::parse("", &keys).unwrap().pairs.is_empty());
         for (text, names) in [("stge=ack", "stage, shard"), ("shard=1&shard=2", "twice")] {
-            let error = Query::parse(text, &known).unwrap_err().to_string();
+            let error = Query::parse(text, &keys).unwrap_err().to_string();
             assert!(error.contains(names), "{error}");
         }
     }
 
     #[test]
     fn an_enum_parameter_is_validated_and_defaults_to_the_first_value() {
-        let all = [("text", 1), ("json", 2)];
-        let meaning = |text| Query::parse(text, &["format"])?.one_of("format", &all);
-        assert_eq!(meaning("").unwrap(), 1);
-        assert_eq!(meaning("format=json").unwrap(), 2);
-        let error = meaning("format=xml").unwrap_err().to_string();
+        let choices = [("text", 1), ("json", 2)];
+        let parse_format = |text| Query::parse(text, &["format"])?.one_of("format", &choices);
+        assert_eq!(parse_format("").unwrap(), 1);
+        assert_eq!(parse_format("format=json").unwrap(), 2);
+        let error = parse_format("format=xml").unwrap_err().to_string();
         assert_eq!(error, "format must be one of text, json, not `xml`");
     }
 }

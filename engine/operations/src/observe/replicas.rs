@@ -37,7 +37,7 @@ pub(super) async fn respond(
         ..ReplicasDocument::default()
     };
     let (mut len, mut pace) = (0, shard.pace());
-    let first = cluster.topic_named(first_topic).into_iter();
+    let first = cluster.topic_by_name(first_topic).into_iter();
     for topic in first.chain(cluster.topics_after(first_topic)) {
         pace.step().await;
         let name = topic.name.to_string();
@@ -79,7 +79,7 @@ pub(super) async fn respond(
 }
 
 /// Returns the partitions with one replica, or `null` if there is nothing to warn about.
-pub(super) async fn single(shard: &Shard, may_describe: TopicFilter<'_>) -> Page {
+pub(super) async fn single_replicas(shard: &Shard, may_describe: TopicFilter<'_>) -> Page {
     let cluster = shard.metadata().cluster().clone();
     let mut single = cluster_summary(shard, &cluster).await.single_replicas;
     if let Some(single) = &mut single {

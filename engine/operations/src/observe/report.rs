@@ -28,7 +28,7 @@ pub(crate) trait Report: Clone + Send + 'static {
     /// Marks a document and its rows as those of one broker.
     fn label(&self, document: &mut Self::Document, broker: u32);
 
-    fn merge(&self, all: &mut Self::Document, other: Self::Document);
+    fn merge(&self, merged: &mut Self::Document, other: Self::Document);
 
     /// Removes the rows of topics that the caller may not describe.
     async fn redact(_: &Shard, _: &mut Self::Document, _: TopicFilter<'_>) {}

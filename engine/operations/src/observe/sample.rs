@@ -26,7 +26,7 @@ const COMMIT_OVERHEAD: usize = 64;
 const MAX_GROUPS: usize = 512;
 
 /// The number of transactions, and of connections of each kind, that serve as evidence.
-const EXAMPLES: usize = 16;
+const MAX_EXAMPLES: usize = 16;
 
 /// A connection is active if it was used within this time.
 const ACTIVE_SECONDS: f64 = 30.0;
@@ -73,15 +73,15 @@ pub(super) async fn respond(
     sample.transactions = pace
         .filter_map(transactions, |it| may_describe(&it.topic).then_some(it))
         .await;
-    sample.transactions.truncate(EXAMPLES);
+    sample.transactions.truncate(MAX_EXAMPLES);
     add_placement(shard, &mut sample).await;
     let connections = connections::gather(shard, &Vec::from_iter(shard.all_shards())).await?;
     // These files are slow to read on a host with many CPUs, so another thread is always used.
     let finish = move || {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         sample.host = host(&read("/proc/stat"), &read("/proc/net/snmp"));
-        sample.host.memory_stall_us = Kernel::this().waited().as_micros() as u64;
-        sample.host.throttled_us = Kernel::this().throttled().as_micros() as u64;
+        sample.host.memory_stall_us = Kernel::current().waited().as_micros() as u64;
+        sample.host.throttled_us = Kernel::current().throttled().as_micros() as u64;
         add_connections(connections, &mut sample);
         json(&sample)
     };
@@ -122,21 +122,23 @@ async fn add_placement(shard: &Shard, sample: &mut BrokerSample) {
     }
 }
 
-fn add_connections(all: Vec<Connected>, sample: &mut BrokerSample) {
-    let mut all: Vec<_> = all.into_iter().map(|it| it.entry).collect();
-    for group in all.iter_mut().filter_map(|it| it.group.take()) {
+fn add_connections(connections: Vec<Connected>, sample: &mut BrokerSample) {
+    let mut connections: Vec<_> = connections.into_iter().map(|it| it.entry).collect();
+    for group in connections.iter_mut().filter_map(|it| it.group.take()) {
         if sample.active_groups.len() < MAX_GROUPS {
             sample.active_groups.insert(group);
         }
     }
-    all.sort_by_key(|it| Reverse(it.unsent_bytes));
-    let blocked = all.partition_point(|it| it.unsent_bytes > 0);
+    connections.sort_by_key(|it| Reverse(it.unsent_bytes));
+    let blocked = connections.partition_point(|it| it.unsent_bytes > 0);
     sample
         .connections
-        .extend(all.drain(..blocked.min(EXAMPLES)));
-    all.retain(|it| it.idle_seconds < ACTIVE_SECONDS);
-    all.sort_by_key(|it| Reverse(it.round_trip_us));
-    sample.connections.extend(all.into_iter().take(EXAMPLES));
+        .extend(connections.drain(..blocked.min(MAX_EXAMPLES)));
+    connections.retain(|it| it.idle_seconds < ACTIVE_SECONDS);
+    connections.sort_by_key(|it| Reverse(it.round_trip_us));
+    sample
+        .connections
+        .extend(connections.into_iter().take(MAX_EXAMPLES));
 }
 
 /// Parses the contents of `/proc/stat` and `/proc/net/snmp`.

@@ -45,25 +45,27 @@ impl Report for SlowReport {
     }
 
     async fn collect(&self, shard: &Rc<Shard>) -> Result<SlowDocument, PageError> {
-        let mut all = SlowDocument {
+        let mut merged = SlowDocument {
             version: VERSION,
             ..SlowDocument::default()
         };
         for owner in shards(shard, self.shard.as_deref())? {
-            let kept = shard.on(owner, |owner| async move { kept(&owner) }).await?;
-            all.batches.extend(kept.into_iter().filter(|it| {
+            let batches = shard
+                .on(owner, |owner| async move { slow_batches(&owner) })
+                .await?;
+            merged.batches.extend(batches.into_iter().filter(|it| {
                 self.period_ms.contains(&it.at_ms)
                     && self.topic.as_ref().is_none_or(|name| *name == it.topic)
             }));
-            all.keep_slowest(self.limit);
+            merged.keep_slowest(self.limit);
         }
-        Ok(all)
+        Ok(merged)
     }
 
     fn path(&self, query: &Query<'_>) -> String {
         format!(
             "/slow?format=json{}",
-            query.only(&["shard", "limit", "topic", "since_ms", "until_ms"])
+            query.format_subset(&["shard", "limit", "topic", "since_ms", "until_ms"])
         )
     }
 
@@ -75,10 +77,10 @@ impl Report for SlowReport {
             .for_each(|it| it.broker = broker);
     }
 
-    fn merge(&self, all: &mut SlowDocument, other: SlowDocument) {
-        all.brokers.merge(&other.brokers);
-        all.batches.extend(other.batches);
-        all.keep_slowest(self.limit);
+    fn merge(&self, merged: &mut SlowDocument, other: SlowDocument) {
+        merged.brokers.merge(&other.brokers);
+        merged.batches.extend(other.batches);
+        merged.keep_slowest(self.limit);
     }
 
     async fn redact(shard: &Shard, document: &mut SlowDocument, may_describe: TopicFilter<'_>) {
@@ -104,11 +106,11 @@ impl Report for SlowReport {
 }
 
 /// Returns the slow batches that this shard has retained.
-fn kept(shard: &Shard) -> Vec<SlowEntry> {
-    let kept = shard.metrics().slow(millrace_runtime::now());
+fn slow_batches(shard: &Shard) -> Vec<SlowEntry> {
+    let batches = shard.metrics().slow(millrace_runtime::now());
     let cluster = shard.metadata().cluster();
     let us = |nanos: u64| nanos as f64 / 1e3;
-    let entries = kept.iter().map(|batch| SlowEntry {
+    let entries = batches.iter().map(|batch| SlowEntry {
         at_ms: batch.at.0,
         broker: shard.broker().0,
         shard: shard.id().0,

@@ -24,15 +24,15 @@ pub(super) async fn respond(
     };
     let cluster = shard.metadata().cluster().clone();
     let topic = cluster
-        .topic_named(name)
+        .topic_by_name(name)
         .filter(|_| may_describe(name))
         .ok_or_else(|| {
             PageError::Missing(format!(
                 "topic `{name}` does not exist, or you may not describe it"
             ))
         })?;
-    let here = |(log, _)| shard.metadata().is_held(log).then_some((log, ()));
-    let logs = shard.pace().filter_map(topic.logs(), here).await;
+    let if_local = |(log, _)| shard.metadata().is_held(log).then_some((log, ()));
+    let logs = shard.pace().filter_map(topic.logs(), if_local).await;
     let find_placement = |owner: Rc<Shard>, log, ()| async move { Ok(placement(&owner, log)) };
     let entries = call_owners(shard, logs, find_placement).await.into_iter();
     let entries = entries.collect::<Result<Vec<_>, _>>()?;

@@ -38,10 +38,10 @@ pub struct ClusterSummary {
 }
 
 /// Maximum number of reassignments listed.
-const NAMED: usize = 50;
+const MAX_LISTED: usize = 50;
 
 /// Maximum number of topics named in the warning about single replicas.
-const EXAMPLES: usize = 3;
+const MAX_EXAMPLES: usize = 3;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub async fn cluster_summary(shard: &Shard, cluster: &Cluster) -> ClusterSummary
             single.partitions += u64::from(remaining == 1);
             if !(partition.adding.is_empty() && partition.removing.is_empty()) {
                 summary.moving += 1;
-                if summary.moves.len() < NAMED {
+                if summary.moves.len() < MAX_LISTED {
                     summary.moves.push(Move {
                         topic: Arc::clone(&topic.name),
                         partition: log.partition,
@@ -89,7 +89,7 @@ pub async fn cluster_summary(shard: &Shard, cluster: &Cluster) -> ClusterSummary
         }
         if single.partitions > single_before {
             single.topics += 1;
-            if single.examples.len() < EXAMPLES {
+            if single.examples.len() < MAX_EXAMPLES {
                 single.examples.push(topic.name.to_string());
             }
         }

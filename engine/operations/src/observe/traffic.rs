@@ -25,8 +25,8 @@ pub struct Traffic {
 /// A shard has stopped.
 #[boxed]
 pub async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Rejection> {
-    let mut all = Traffic::default();
-    let here = async |shard: Rc<Shard>| {
+    let mut total = Traffic::default();
+    let collect_local = async |shard: Rc<Shard>| {
         let metrics = shard.metrics();
         Traffic {
             in_bytes: metrics.counter(Counter::BytesIn),
@@ -36,13 +36,13 @@ pub async fn traffic(shard: &Rc<Shard>) -> Result<Traffic, Rejection> {
             acknowledged: metrics.acknowledged(),
         }
     };
-    for of_one in shard.on_all(here).await {
-        let one = of_one?;
-        all.in_bytes += one.in_bytes;
-        all.in_records += one.in_records;
-        all.out_bytes += one.out_bytes;
-        all.out_records += one.out_records;
-        all.acknowledged.merge(&one.acknowledged);
+    for of_one in shard.on_all(collect_local).await {
+        let shard_traffic = of_one?;
+        total.in_bytes += shard_traffic.in_bytes;
+        total.in_records += shard_traffic.in_records;
+        total.out_bytes += shard_traffic.out_bytes;
+        total.out_records += shard_traffic.out_records;
+        total.acknowledged.merge(&shard_traffic.acknowledged);
     }
-    Ok(all)
+    Ok(total)
 }

@@ -30,10 +30,10 @@ use super::users::{self, Role};
 use super::{Caller, logins};
 
 /// Delay between attempts while the metadata cannot be changed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Delay between attempts after any other failure to create the first user.
-const LONG_PAUSE: Duration = Duration::from_secs(10);
+const LONG_RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The file of `bootstrap.user.file` is unusable. The message never contains its contents.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ pub struct BootstrapError {
 /// What to do with the user named in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UserAction {
-    First,
+    CreateFirst,
     Reset,
 }
 
@@ -79,7 +79,7 @@ pub async fn create_users(shard: Rc<Shard>) {
     let reset = config.data_dir.join(RESET_FILE);
     let reset = reset.exists().then_some((reset, UserAction::Reset));
     let first = config.bootstrap_user.0.clone();
-    let first = first.map(|file| (file, UserAction::First));
+    let first = first.map(|file| (file, UserAction::CreateFirst));
     if reset.is_none() && first.is_none() {
         return;
     }
@@ -94,28 +94,28 @@ pub async fn create_users(shard: Rc<Shard>) {
             if requested == UserAction::Reset {
                 break;
             }
-            sleep(LONG_PAUSE).await;
+            sleep(LONG_RETRY_BACKOFF).await;
         }
     }
 }
 
 async fn create_user(shard: &Shard, file: &Path, requested: UserAction) -> Result<(), String> {
     let salts = [logins::nonce(), logins::nonce()];
-    let [Ok(one), Ok(other)] = salts else {
+    let [Ok(salt), Ok(other)] = salts else {
         return Err("cannot obtain random bytes from the system".to_owned());
     };
     let path: PathBuf = file.into();
-    let read = blocking(move || read(&path, [one, other])).await;
+    let read = blocking(move || read(&path, [salt, other])).await;
     let (name, passwords) = read.map_err(|error| error.to_string())?;
     while let Err(rejection) = put(shard, &name, &passwords, requested).await {
         if !rejection.code.is_retriable() {
             return Err(rejection.message);
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_BACKOFF).await;
     }
     millrace_log::info!(user = name, file = %file.display(), "created the bootstrap user with full permissions");
     match requested {
-        UserAction::First => Ok(()),
+        UserAction::CreateFirst => Ok(()),
         // Remove the file, or the next start would undo a later password change.
         UserAction::Reset => {
             fs::remove_file(file).map_err(|error| format!("it cannot be removed: {error}"))
@@ -163,7 +163,7 @@ async fn put(
     };
     match (requested, exists) {
         // Another broker created the first user in the meantime.
-        (UserAction::First, _) if has_users => Ok(()),
+        (UserAction::CreateFirst, _) if has_users => Ok(()),
         (UserAction::Reset, true) => users::restore(shard, &caller, name, passwords).await,
         _ => users::create(shard, &caller, name, Ok(passwords), Role::Administrator).await,
     }

@@ -31,23 +31,23 @@ pub struct BrokerSetting {
 /// The caller lacks the DescribeConfigs permission on the cluster.
 #[boxed]
 pub async fn describe(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<BrokerSetting>, Rejection> {
-    caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
+    caller.authorize(Operation::DescribeConfigs, Resource::CLUSTER)?;
     let layers = Layers::of(shard);
     let (mut settings, mut pace) = (Vec::new(), shard.pace());
     for name in layers.names() {
         pace.step().await;
-        let known = catalogue::broker(&name);
-        let sensitive = known.is_some_and(|it| it.row.kind == Kind::Password);
+        let definition = catalogue::broker(&name);
+        let is_sensitive = definition.is_some_and(|it| it.row.kind == Kind::Password);
         let effective = layers.chain(&name).into_iter().next();
         settings.push(BrokerSetting {
             source: effective
                 .as_ref()
                 .map_or(ConfigSource::Default, |it| it.source),
             value: effective
-                .filter(|_| !sensitive)
+                .filter(|_| !is_sensitive)
                 .map(|it| without_credentials(it.value)),
-            sensitive,
-            documentation: match known {
+            sensitive: is_sensitive,
+            documentation: match definition {
                 Some(setting) => Some(setting.documentation()),
                 None => layers.help_of(&name).map(str::to_owned),
             },
@@ -88,15 +88,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_lose_their_credentials_and_other_values_stay() {
+    fn credentials_are_removed_from_urls_only() {
         for url in [
             "https://a:secret@example.com/keys",
             "HTTP://example.com/?key=secret",
         ] {
-            let shown = without_credentials(url.to_owned());
+            let redacted = without_credentials(url.to_owned());
             assert!(
-                shown.contains("example.com") && !shown.contains("secret"),
-                "{shown}"
+                redacted.contains("example.com") && !redacted.contains("secret"),
+                "{redacted}"
             );
         }
         for value in ["1@broker:9644", "https://example.com/keys"] {

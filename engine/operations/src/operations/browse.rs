@@ -39,17 +39,17 @@ use crate::log_io::refresh_offsets;
 const READ_LEN: usize = 256 << 10;
 
 /// Batches larger than this are scanned on a blocking thread.
-const LONG: usize = 256 << 10;
+const LARGE_BATCH_BYTES: usize = 256 << 10;
 
 /// The same threshold for compressed batches.
-const LONG_PACKED: usize = 32 << 10;
+const LARGE_COMPRESSED_BATCH_BYTES: usize = 32 << 10;
 
 /// Maximum decompressed size of a batch.
-pub(super) const UNPACKED_LIMIT: usize = 256 << 20;
+pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// Approximate limit on the response bytes of one page; the last record may exceed it. Even with
 /// every character escaped, the page fits in a message between brokers.
-const MAX_SHOWN: usize = 512 << 10;
+const MAX_PAGE_BYTES: usize = 512 << 10;
 
 /// The isolation level for browsing.
 const ISOLATION: Isolation = Isolation::Committed;
@@ -171,7 +171,7 @@ pub async fn read(
     let read = async move |shard: Rc<Shard>| {
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
-        let decoder = Decoder::of(&shard, log);
+        let decoder = Decoder::for_log(&shard, log);
         let reading = async move {
             Reader::begin(&partition, requested, decoder)
                 .await?
@@ -219,9 +219,9 @@ pub async fn value(
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         refresh_offsets(&partition).await?;
         let reading = async move {
-            let below = ISOLATION.end(&partition);
+            let end = ISOLATION.end(&partition);
             let runs = partition
-                .read(offset..below, 0, Access::Random)
+                .read(offset..end, 0, Access::Random)
                 .await
                 .map(|it| it.runs);
             let runs = runs.map_err(|error| reject(&partition, &error))?;
@@ -243,7 +243,7 @@ fn first_batch(run: &Run) -> Option<Vec<u8>> {
 fn value_in(batch: &[u8], offset: Offset) -> Result<Option<Bytes>, Rejection> {
     let mut scratch = Decompressor::new();
     let batch = RecordBatch::check(batch).map_err(|error| unreadable(&error))?;
-    let records = batch.records(&mut scratch, UNPACKED_LIMIT);
+    let records = batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES);
     let mut records = records.map_err(|error| unreadable(&error))?;
     let found = records.find_map(|record| record.ok().filter(|it| it.offset == offset));
     let found = found.filter(|_| !batch.header().attributes.is_control());
@@ -282,9 +282,9 @@ struct Reader {
     requested: RecordRange,
     /// The lowest offset that may be returned.
     floor: Offset,
-    found: RecordPage,
+    page: RecordPage,
     /// The response bytes still available for records.
-    room: usize,
+    remaining_bytes: usize,
     time_slice: TimeSlice,
     decoder: Option<Decoder>,
 }
@@ -320,9 +320,9 @@ impl Reader {
         Ok(Self {
             partition: Rc::clone(partition),
             requested,
-            room: MAX_SHOWN,
+            remaining_bytes: MAX_PAGE_BYTES,
             floor,
-            found: RecordPage {
+            page: RecordPage {
                 begun: next,
                 floor,
                 next,
@@ -334,10 +334,10 @@ impl Reader {
     }
 
     async fn run(mut self) -> Result<RecordPage, Rejection> {
-        while !self.found.is_end
-            && self.found.records.len() < self.requested.records
-            && self.room > 0
-            && self.found.looked_at.bytes < self.requested.bytes
+        while !self.page.is_end
+            && self.page.records.len() < self.requested.records
+            && self.remaining_bytes > 0
+            && self.page.looked_at.bytes < self.requested.bytes
         {
             match self.requested.way {
                 Direction::Forward => self.step_forward().await?,
@@ -347,63 +347,65 @@ impl Reader {
                 break;
             }
         }
-        Ok(self.found)
+        Ok(self.page)
     }
 
     async fn step_forward(&mut self) -> Result<(), Rejection> {
-        let (from, end) = (self.found.next, ISOLATION.end(&self.partition));
+        let (from, end) = (self.page.next, ISOLATION.end(&self.partition));
         if from >= end {
-            self.found.is_end = true;
+            self.page.is_end = true;
             return Ok(());
         }
         let (records, next) = self.read(from..end).await?;
-        self.found.next = next;
+        self.page.next = next;
         self.take(records);
-        self.found.is_end = self.found.next >= end;
+        self.page.is_end = self.page.next >= end;
         Ok(())
     }
 
     async fn step_back(&mut self) -> Result<(), Rejection> {
-        let below = self.found.next;
-        let block = match below > self.floor {
-            true => self.partition.block_start_before(below).await,
+        let end = self.page.next;
+        let block = match end > self.floor {
+            true => self.partition.block_start_before(end).await,
             false => Ok(None),
         };
         let block = block.map_err(|error| reject(&self.partition, &error))?;
         let Some(block) = block else {
-            self.found.is_end = true;
+            self.page.is_end = true;
             return Ok(());
         };
         let (mut from, mut records) = (block.max(self.floor), Vec::new());
-        (self.found.next, self.found.reached) = (from, None);
-        while from < below {
-            let (more, next) = self.read(from..below).await?;
-            records.extend(more);
+        (self.page.next, self.page.reached) = (from, None);
+        while from < end {
+            let (additional, next) = self.read(from..end).await?;
+            records.extend(additional);
             from = next;
         }
         records.reverse();
         self.take(records);
-        self.found.is_end = self.found.next <= self.floor;
+        self.page.is_end = self.page.next <= self.floor;
         Ok(())
     }
 
     /// Adds records up to the count and size limits. If some are left over, the next page starts
     /// after the last one added.
     fn take(&mut self, records: Vec<Record>) {
-        let max = self.requested.records - self.found.records.len();
-        let mut room = 0;
-        while room < max.min(records.len()) && self.room > 0 {
-            self.room = self.room.saturating_sub(records[room].cost());
-            room += 1;
+        let max = self.requested.records - self.page.records.len();
+        let mut count = 0;
+        while count < max.min(records.len()) && self.remaining_bytes > 0 {
+            self.remaining_bytes = self
+                .remaining_bytes
+                .saturating_sub(records[count].estimated_size());
+            count += 1;
         }
-        if records.len() > room {
-            let last = Offset(records[room - 1].offset.0);
-            self.found.next = match self.requested.way {
+        if records.len() > count {
+            let last = Offset(records[count - 1].offset.0);
+            self.page.next = match self.requested.way {
                 Direction::Forward => last.plus(1),
                 Direction::Back => last,
             };
         }
-        self.found.records.extend(records.into_iter().take(room));
+        self.page.records.extend(records.into_iter().take(count));
     }
 
     /// Returns the matching records in a range, and the offset where the read ended. The range may
@@ -414,17 +416,17 @@ impl Reader {
             return Ok((Vec::new(), range.end));
         };
         let next = last.next;
-        let (mut found, mut to_decode) = (Vec::new(), Vec::new());
+        let (mut matches, mut to_decode) = (Vec::new(), Vec::new());
         for run in &runs {
-            for place in run.batches() {
-                let bytes = &run.as_bytes()[place];
+            for span in run.batches() {
+                let bytes = &run.as_bytes()[span];
                 let Ok(header) = BatchHeader::parse(bytes) else {
                     continue;
                 };
                 if header.base_offset >= range.end {
                     break;
                 }
-                self.found.looked_at.bytes += bytes.len() as u64;
+                self.page.looked_at.bytes += bytes.len() as u64;
                 if header.attributes.is_control() || is_aborted(&header, &aborted) {
                     continue;
                 }
@@ -440,7 +442,7 @@ impl Reader {
                     query: Arc::clone(&self.requested.query),
                     shown: self.requested.shown,
                 };
-                let (records, seen) = match is_long(&header) {
+                let (records, scanned) = match is_large(&header) {
                     true => {
                         let bytes = bytes.to_vec();
                         self.time_slice
@@ -449,26 +451,26 @@ impl Reader {
                     }
                     false => check.at(bytes)?,
                 };
-                self.found.looked_at.records += seen;
-                found.extend(records);
+                self.page.looked_at.records += scanned;
+                matches.extend(records);
                 self.time_slice.proceed().await;
             }
         }
         if let Some(decoder) = self.decoder.clone().filter(|_| !to_decode.is_empty()) {
             let scan = decoder.scan(to_decode, range, self.requested.clone());
             let scan = self.time_slice.awaiting(scan).await?;
-            self.found.looked_at.records += scan.seen;
-            self.found.undecoded.add(&scan.undecoded);
-            found = scan.records;
+            self.page.looked_at.records += scan.scanned;
+            self.page.undecoded.add(&scan.undecoded);
+            matches = scan.records;
         }
-        Ok((found, next))
+        Ok((matches, next))
     }
 
     /// Updates the timestamp reached. A backward read uses the first batch of each block.
     fn record_time(&mut self, header: &BatchHeader) {
-        let is_first = self.found.reached.is_none();
-        self.found.reached = match self.requested.way {
-            Direction::Back if !is_first => self.found.reached,
+        let is_first = self.page.reached.is_none();
+        self.page.reached = match self.requested.way {
+            Direction::Back if !is_first => self.page.reached,
             Direction::Back if !header.attributes.has_delete_horizon() => {
                 Some(header.base_timestamp)
             }
@@ -479,11 +481,11 @@ impl Reader {
     /// Reads the frames at `from` with their aborted transactions.
     async fn frames(&self, from: Offset) -> Result<(Vec<Run>, Vec<AbortedTransaction>), Rejection> {
         // Only a search reads far enough to need read-ahead.
-        let access =
-            match self.requested.way == Direction::Forward && self.found.looked_at.bytes > 0 {
-                true => Access::Sequential,
-                false => Access::Random,
-            };
+        let access = match self.requested.way == Direction::Forward && self.page.looked_at.bytes > 0
+        {
+            true => Access::Sequential,
+            false => Access::Random,
+        };
         loop {
             let read = self
                 .partition
@@ -500,7 +502,7 @@ impl Reader {
     async fn aborted(&self, read: &LogRead) -> Result<Option<Vec<AbortedTransaction>>, Rejection> {
         let is_transactional = |run: &Run| {
             let bytes = run.as_bytes();
-            let headers = run.batches().map(|place| BatchHeader::parse(&bytes[place]));
+            let headers = run.batches().map(|span| BatchHeader::parse(&bytes[span]));
             headers
                 .flatten()
                 .any(|header| header.attributes.is_transactional())
@@ -513,10 +515,10 @@ impl Reader {
     }
 }
 
-fn is_long(header: &BatchHeader) -> bool {
+fn is_large(header: &BatchHeader) -> bool {
     let limit = match header.compression {
-        Compression::None => LONG,
-        _ => LONG_PACKED,
+        Compression::None => LARGE_BATCH_BYTES,
+        _ => LARGE_COMPRESSED_BATCH_BYTES,
     };
     header.len > limit
 }
@@ -543,20 +545,20 @@ impl BatchFilter {
         let mut scratch = Decompressor::new();
         let batch = RecordBatch::check(bytes).map_err(|error| unreadable(&error))?;
         let header = *batch.header();
-        let seen = u64::from(header.record_count);
+        let scanned = u64::from(header.record_count);
         let is_plain = header.compression == Compression::None;
         if is_plain && !self.query.may_match(bytes) {
-            return Ok((Vec::new(), seen));
+            return Ok((Vec::new(), scanned));
         }
-        let records = batch.records(&mut scratch, UNPACKED_LIMIT);
+        let records = batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES);
         let records = records.map_err(|error| unreadable(&error))?;
-        let mut found = Vec::new();
+        let mut matches = Vec::new();
         for record in records {
             let record = record.map_err(|error| unreadable(&error))?;
             if self.range.contains(&record.offset) && self.query.matches(self.partition, &record) {
-                found.push(Record::of(self.partition, &header, &record, self.shown));
+                matches.push(Record::of(self.partition, &header, &record, self.shown));
             }
         }
-        Ok((found, seen))
+        Ok((matches, scanned))
     }
 }

@@ -7,7 +7,7 @@ use millrace_controller::QUIC_LISTENER;
 use millrace_model::BrokerId;
 use millrace_replication::cluster::Operation;
 use millrace_security::Principal;
-use millrace_shard::audit::{Audit, ChangeKind, Origin, short};
+use millrace_shard::audit::{Audit, ChangeKind, Origin, truncate};
 
 use super::permissions::Permissions;
 
@@ -94,7 +94,7 @@ impl Caller<'_> {
         message: &'static str,
         operation: Operation,
         resource: &'static str,
-        what: impl fmt::Display,
+        subject: impl fmt::Display,
     ) {
         let operation = operation.name();
         let kind = ChangeKind {
@@ -102,21 +102,21 @@ impl Caller<'_> {
             operation,
             resource,
         };
-        self.audit.changed(self, self.origin(), kind, &what);
+        self.audit.changed(self, self.origin(), kind, &subject);
     }
 
     /// Returns the caller's details for the audit file.
     pub(super) fn origin(&self) -> Origin<'_> {
         let principal = match self.identity {
             CallerIdentity::Anonymous => ANONYMOUS.into(),
-            CallerIdentity::User(user) => short(user.as_str()),
+            CallerIdentity::User(user) => truncate(user.as_str()),
             CallerIdentity::Broker(broker) => format!("Broker:{broker}").into(),
         };
         Origin {
             principal: Some(principal),
             address: Some(self.address.to_canonical()),
             protocol: Some(self.protocol.name()),
-            client_id: self.client_id.filter(|id| !id.is_empty()).map(short),
+            client_id: self.client_id.filter(|id| !id.is_empty()).map(truncate),
         }
     }
 }

@@ -30,7 +30,7 @@ pub async fn reassign(
     log: LogId,
     target: Option<Vec<BrokerId>>,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     {
         let cluster = shard.metadata().cluster();
         let is_new = |id: &&BrokerId| {
@@ -83,7 +83,7 @@ pub async fn elect(
     kind: ElectionKind,
     logs: &[LogId],
 ) -> Vec<Result<(), Rejection>> {
-    if let Err(rejection) = caller.may(Operation::Alter, Resource::CLUSTER) {
+    if let Err(rejection) = caller.authorize(Operation::Alter, Resource::CLUSTER) {
         return vec![Err(rejection); logs.len()];
     }
     let mut results = Vec::with_capacity(logs.len());
@@ -143,7 +143,7 @@ pub async fn cordon(
     broker: BrokerId,
     cordoned: bool,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     if cordoned {
         shard.metadata().cluster().check_emptying(broker)?;
     }
@@ -167,7 +167,7 @@ pub async fn unregister(
     caller: &Caller<'_>,
     broker: BrokerId,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     let command = Command::Unregister { broker };
     shard.controller().propose(command).await?;
     caller.audit_change("broker unregistered", Operation::Delete, "broker", broker);
@@ -184,7 +184,7 @@ pub async fn change_voters(
     caller: &Caller<'_>,
     change: VoterChange,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     shard.controller().change_voters(change).await?;
     caller.audit_change(
         "metadata quorum voters changed",
@@ -205,7 +205,7 @@ pub async fn set_feature_level(
     caller: &Caller<'_>,
     level: u16,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     shard.metadata().cluster().check_feature_level(level)?;
     let command = Command::SetFeatureLevel { level };
     shard.controller().propose(command).await?;
@@ -223,7 +223,7 @@ pub async fn set_transaction_version(
     caller: &Caller<'_>,
     level: u8,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     let now = shard.metadata().cluster().feature_level();
     let level_of_cluster = now.max(TRANSACTIONS);
     if now < level_of_cluster {
@@ -252,7 +252,7 @@ pub async fn set_transaction_version(
 /// The broker is stopping.
 #[boxed]
 pub async fn status(shard: &Shard, caller: &Caller<'_>) -> Result<ControllerStatus, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().status().await
 }
 
@@ -266,7 +266,7 @@ pub async fn compare_metadata(
     shard: &Shard,
     caller: &Caller<'_>,
 ) -> Result<Vec<(BrokerId, Option<MetadataSummary>)>, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().compare_metadata().await
 }
 
@@ -276,6 +276,6 @@ pub async fn compare_metadata(
 /// The quorum currently has no leader.
 #[boxed]
 pub async fn quorum(shard: &Shard, caller: &Caller<'_>) -> Result<QuorumReport, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     shard.controller().quorum_report().await
 }

@@ -17,7 +17,7 @@ use millrace_replication::Rejection;
 use millrace_schema::{Decoded, Error, Framed, Part, Registry, SchemaId};
 use millrace_shard::shard::Shard;
 
-use super::browse::{Direction, RecordRange, UNPACKED_LIMIT, unreadable};
+use super::browse::{Direction, MAX_DECOMPRESSED_BYTES, RecordRange, unreadable};
 
 /// Time after which a page ends early. The next page continues from there.
 const PAGE_TIME: Duration = Duration::from_secs(2);
@@ -52,13 +52,13 @@ pub(super) struct Decoder {
 pub(super) struct Scan {
     /// The matches in offset order. One more than requested shows that there are further matches.
     pub(super) records: Vec<Record>,
-    pub(super) seen: u64,
+    pub(super) scanned: u64,
     pub(super) undecoded: Undecoded,
 }
 
 impl Decoder {
     /// Returns `None` if no registry is configured.
-    pub(super) fn of(shard: &Shard, log: LogId) -> Option<Self> {
+    pub(super) fn for_log(shard: &Shard, log: LogId) -> Option<Self> {
         let config = shard.config();
         let url = config.schema_registry.0.as_deref()?;
         let credentials = config.schema_registry_credentials.0.as_deref();
@@ -96,7 +96,7 @@ impl Decoder {
         let permit = ScanPermit::acquire(self.max_scans)?;
         let scan = millrace_runtime::detached(move || {
             let _permit = permit;
-            self.scan_here(batches, &range, &requested)
+            self.scan_blocking(batches, &range, &requested)
         });
         match scan.await {
             Ok(scan) => scan.map_err(|error| unreadable(&error)),
@@ -107,7 +107,7 @@ impl Decoder {
         }
     }
 
-    fn scan_here(
+    fn scan_blocking(
         &self,
         batches: Vec<Vec<u8>>,
         range: &Range<Offset>,
@@ -117,7 +117,7 @@ impl Decoder {
         'batches: for bytes in in_order(batches, requested.way) {
             let batch = RecordBatch::check(&bytes)?;
             let header = *batch.header();
-            let records = batch.records(&mut scratch, UNPACKED_LIMIT)?;
+            let records = batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES)?;
             let records = in_order(records.collect::<Result<Vec<_>, _>>()?, requested.way);
             for record in records.iter().filter(|it| range.contains(&it.offset)) {
                 if scan.records.len() > requested.records {
@@ -149,7 +149,7 @@ impl Decoder {
                 result,
             })
         });
-        scan.seen += 1;
+        scan.scanned += 1;
         if let Some(error) = value
             .iter()
             .chain(&key)
@@ -160,7 +160,7 @@ impl Decoder {
                 .undecoded_why
                 .get_or_insert_with(|| error.to_string());
         }
-        let [key_text, value_text] = [&key, &value].map(|it| it.as_ref()?.searched());
+        let [key_text, value_text] = [&key, &value].map(|it| it.as_ref()?.search_text());
         let mut decoded = *record;
         decoded.key = key_text.as_deref().map(str::as_bytes).or(record.key);
         decoded.value = value_text.as_deref().map(str::as_bytes).or(record.value);
@@ -169,16 +169,16 @@ impl Decoder {
             .matches_decoded(self.partition, record, &decoded)
         {
             scan.records.push(Record {
-                key_schema: key.as_ref().map(|it| it.shown(LISTED_BYTES).into()),
-                value_schema: value.as_ref().map(|it| it.shown(requested.shown).into()),
+                key_schema: key.as_ref().map(|it| it.preview(LISTED_BYTES).into()),
+                value_schema: value.as_ref().map(|it| it.preview(requested.shown).into()),
                 ..Record::of(self.partition, header, record, requested.shown)
             });
         }
     }
 }
 
-fn in_order<T>(mut items: Vec<T>, way: Direction) -> Vec<T> {
-    if way == Direction::Back {
+fn in_order<T>(mut items: Vec<T>, direction: Direction) -> Vec<T> {
+    if direction == Direction::Back {
         items.reverse();
     }
     items
@@ -192,7 +192,7 @@ struct Outcome {
 
 impl Outcome {
     /// Returns the text that a query sees. A string has no quotes, so that `key:user-17` matches.
-    fn searched(&self) -> Option<Cow<'_, str>> {
+    fn search_text(&self) -> Option<Cow<'_, str>> {
         let json = &self.result.as_ref().ok()?.json;
         match json.starts_with('"') {
             true => serde_json::from_str(json).ok().map(Cow::Owned),
@@ -200,7 +200,7 @@ impl Outcome {
         }
     }
 
-    fn shown(&self, max: usize) -> BySchema {
+    fn preview(&self, max: usize) -> BySchema {
         let decoded = self.result.as_ref().ok();
         let json = decoded
             .map(|it| DisplayBytes::of(it.json.as_bytes(), max))

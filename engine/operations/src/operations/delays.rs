@@ -39,27 +39,27 @@ pub async fn list(
     caller: &Caller<'_>,
     topic: Option<&str>,
 ) -> Result<Vec<PartitionDelays>, Rejection> {
-    let describe = |found: Statistics| {
-        let name = shard.metadata().name(found.log.topic);
+    let describe = |statistics: Statistics| {
+        let name = shard.metadata().name(statistics.log.topic);
         let is_listed = topic.is_none_or(|topic| topic == &*name)
             && caller.can(Operation::Describe, Resource::topic(&name));
         is_listed.then(|| PartitionDelays {
             topic: name.to_string(),
-            partition: found.log.partition.0,
-            records: found.records,
-            bytes: found.bytes,
-            late_ms: found.late_ms,
-            next_due_ms: found.next_due_ms,
+            partition: statistics.log.partition.0,
+            records: statistics.records,
+            bytes: statistics.bytes,
+            late_ms: statistics.late_ms,
+            next_due_ms: statistics.next_due_ms,
         })
     };
-    let here = async |shard: Rc<Shard>| shard.service::<Movers>().statistics(&shard).await;
-    let mut all = Vec::new();
-    for of_one in shard.on_all(here).await {
-        all.extend(shard.pace().filter_map(of_one?, describe).await);
+    let collect_local = async |shard: Rc<Shard>| shard.service::<Movers>().statistics(&shard).await;
+    let mut entries = Vec::new();
+    for of_one in shard.on_all(collect_local).await {
+        entries.extend(shard.pace().filter_map(of_one?, describe).await);
     }
-    let sorted = offload(all.len(), move || {
-        all.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        all
+    let sorted = offload(entries.len(), move || {
+        entries.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        entries
     });
     Ok(sorted.await)
 }

@@ -76,7 +76,7 @@ impl<'a> TokenAdmin<'a> {
     ) -> Result<IssuedToken, Rejection> {
         let owner = owner.unwrap_or_else(|| self.user.to_owned());
         if owner != self.user {
-            self.caller.may(
+            self.caller.authorize(
                 Operation::CreateTokens,
                 user_resource(&Principal::user(&owner)),
             )?;
@@ -271,12 +271,12 @@ impl<'a> TokenAdmin<'a> {
         expiry_ms: i64,
     ) {
         let (id, owner) = (&token.id, token.owner.escape_debug());
-        let what = format!("{id} of User:{owner}, valid until {expiry_ms}");
+        let subject = format!("{id} of User:{owner}, valid until {expiry_ms}");
         self.caller.audit_change(
             message,
             operation,
             ResourceType::DelegationToken.name(),
-            what,
+            subject,
         );
     }
 }

@@ -77,7 +77,7 @@ pub async fn move_replica(
     log: Result<LogId, Rejection>,
     path: &str,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     let target = find(shard, path)?;
     target.check_online()?;
     let source = log
@@ -92,12 +92,12 @@ pub async fn move_replica(
     let (log, index) = (log?.parent(), target.index());
     shard.metadata().partition(log)?;
     let name = partition_name(&shard.metadata().name(log.topic), log);
-    let is_held = shard.metadata().is_held(log);
-    match source.filter(|_| is_held) {
+    let is_local = shard.metadata().is_held(log);
+    match source.filter(|_| is_local) {
         Some(source) => source.check_online()?,
         None => shard.directories().prefer(log, index),
     }
-    if !is_held {
+    if !is_local {
         let message = format!("broker {} has no replica of {name}", shard.broker());
         return Err(Rejection::new(ErrorCode::ReplicaNotAvailable, message));
     }
@@ -123,9 +123,9 @@ pub fn is_cordoned(shard: &Shard, directory: &Directory) -> bool {
 pub(super) fn check_cordons(shard: &Shard, owner: &NamedOwner, value: &str) -> Result<(), String> {
     let cordons: Cordons = value.parse().map_err(|it| format!("expected {it}"))?;
     if *owner != NamedOwner::broker(shard.broker()) {
-        let none: [&Path; 0] = [];
+        let no_paths: [&Path; 0] = [];
         return cordons
-            .check(&none)
+            .check(&no_paths)
             .map_err(|_| format!("send this change to broker {}", owner.name));
     }
     let states = shard.directories().iter().map(|it| it.state());
@@ -137,8 +137,9 @@ pub(super) fn check_cordons(shard: &Shard, owner: &NamedOwner, value: &str) -> R
 }
 
 fn find<'a>(shard: &'a Shard, path: &str) -> Result<&'a Directory, Rejection> {
-    let mut all = shard.directories().iter().map(Rc::as_ref);
-    let found = all.find(|it| it.state().holds_logs() && it.state().path() == Path::new(path));
+    let mut directories = shard.directories().iter().map(Rc::as_ref);
+    let found =
+        directories.find(|it| it.state().holds_logs() && it.state().path() == Path::new(path));
     found.ok_or_else(|| {
         let message = format!(
             "{path} is not an absolute path from log.dirs of broker {}",

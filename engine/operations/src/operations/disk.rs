@@ -50,7 +50,7 @@ struct TopicUse {
 /// The caller may not describe the cluster.
 #[boxed]
 pub async fn describe(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<DiskUse, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     measure(shard, &may_describe).await
 }
@@ -61,9 +61,9 @@ pub(crate) async fn measure(
     may_describe: &dyn Fn(&str) -> bool,
 ) -> Result<DiskUse, Rejection> {
     let cluster = shard.metadata().cluster().clone();
-    let here = |(log, _)| shard.metadata().is_held(log).then_some(log);
+    let if_local = |(log, _)| shard.metadata().is_held(log).then_some(log);
     let logs = cluster.topics().flat_map(|topic| topic.logs());
-    let logs = shard.pace().filter_map(logs, here).await;
+    let logs = shard.pace().filter_map(logs, if_local).await;
     let replicas = directories::measure(shard, logs.into_iter()).await?;
     let mut storage = storage_status::describe(shard, may_describe).await?;
     set_sizes(shard, &mut storage, &replicas).await;
@@ -101,7 +101,7 @@ async fn set_sizes(shard: &Shard, storage: &mut StorageDocument, replicas: &[Rep
             directory.replicas += 1;
             directory.log_bytes += replica.bytes.unwrap_or(0);
         }
-        if replica.remote_bytes > 0 && shard.metadata().led(replica.log).is_ok() {
+        if replica.remote_bytes > 0 && shard.metadata().leading_epoch(replica.log).is_ok() {
             storage.tiering.remote_bytes += replica.remote_bytes;
         }
     };

@@ -37,10 +37,10 @@ pub struct Sum {
 }
 
 impl Sum {
-    pub fn add(&mut self, bytes: u64, taken: ProducedTotals) {
+    pub fn add(&mut self, bytes: u64, produced: ProducedTotals) {
         self.bytes += bytes;
-        self.taken.bytes += taken.bytes;
-        self.taken.records += taken.records;
+        self.taken.bytes += produced.bytes;
+        self.taken.records += produced.records;
     }
 }
 
@@ -65,28 +65,28 @@ pub(crate) async fn of_open(
     shard: &Rc<Shard>,
     logs: Vec<LogId>,
 ) -> Result<HashMap<LogId, Figures>, Rejection> {
-    let mut found = HashMap::default();
+    let mut by_log = HashMap::default();
     let mut of_owner: HashMap<ShardId, Vec<LogId>> = HashMap::default();
     for log in logs {
         of_owner.entry(shard.owner(log)).or_default().push(log);
     }
     for (owner, logs) in of_owner {
-        let here = async move |shard: Rc<Shard>| {
-            let (mut found, mut pace) = (Vec::new(), shard.pace());
+        let collect_local = async move |shard: Rc<Shard>| {
+            let (mut by_log, mut pace) = (Vec::new(), shard.pace());
             for log in logs {
                 if let Some(partition) = shard.open_partition(log) {
                     match partition.remote().knows_offsets() {
-                        Ok(true) => found.push((log, figures(&shard, &partition))),
+                        Ok(true) => by_log.push((log, figures(&shard, &partition))),
                         _ => partition.remote().poll_source(),
                     }
                 }
                 pace.step().await;
             }
-            found
+            by_log
         };
-        found.extend(shard.on(owner, here).await?);
+        by_log.extend(shard.on(owner, collect_local).await?);
     }
-    Ok(found)
+    Ok(by_log)
 }
 
 /// Returns per-topic totals over the open partitions that this broker leads.
@@ -95,27 +95,27 @@ pub(crate) async fn of_open(
 /// A shard has ended.
 #[boxed]
 pub async fn by_topic(shard: &Rc<Shard>) -> Result<HashMap<TopicId, Sum>, Rejection> {
-    let mut all: HashMap<TopicId, Sum> = HashMap::default();
-    let here = async |shard: Rc<Shard>| {
-        let mut found: HashMap<TopicId, Sum> = HashMap::default();
+    let mut totals: HashMap<TopicId, Sum> = HashMap::default();
+    let collect_local = async |shard: Rc<Shard>| {
+        let mut sums: HashMap<TopicId, Sum> = HashMap::default();
         let mut pace = shard.pace();
         for partition in shard.open_partitions() {
             let log = partition.id();
-            if shard.metadata().led(log).is_ok() {
+            if shard.metadata().leading_epoch(log).is_ok() {
                 let bytes = partition.log().stats().disk_bytes;
-                let sum = found.entry(log.topic).or_default();
-                sum.add(bytes, partition.taken());
+                let sum = sums.entry(log.topic).or_default();
+                sum.add(bytes, partition.produced_totals());
             }
             pace.step().await;
         }
-        found
+        sums
     };
     let mut pace = shard.pace();
-    for of_one in shard.on_all(here).await {
+    for of_one in shard.on_all(collect_local).await {
         for (topic, sum) in of_one? {
             pace.step().await;
-            all.entry(topic).or_default().add(sum.bytes, sum.taken);
+            totals.entry(topic).or_default().add(sum.bytes, sum.taken);
         }
     }
-    Ok(all)
+    Ok(totals)
 }

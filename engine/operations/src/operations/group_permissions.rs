@@ -21,17 +21,17 @@ use millrace_shard::shard::Shard;
 use super::{Caller, CallerIdentity};
 
 /// The error code for an unauthorized topic.
-const REJECTED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+const UNAUTHORIZED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// The items removed from a request.
 pub(super) enum DeniedItems {
     Nothing,
     /// For each offset to commit or delete, in request order, whether it was denied.
-    Places(Vec<bool>),
+    Positions(Vec<bool>),
     /// Error entries for requested offsets that were denied.
     Offsets(Vec<DescribedOffset>),
     /// The response must be filtered by the caller's permissions.
-    FromLists,
+    FilterResponse,
 }
 
 /// Rejects a request, or removes its unauthorized items.
@@ -43,55 +43,56 @@ pub(super) fn authorize(
         return Ok(DeniedItems::Nothing);
     }
     if let Some((operation, group)) = needed(request) {
-        caller.may(operation, Resource::group(group))?;
+        caller.authorize(operation, Resource::group(group))?;
     }
-    let uses = |operation, topic: &str| caller.has_permission(operation, Resource::topic(topic));
+    let is_allowed =
+        |operation, topic: &str| caller.has_permission(operation, Resource::topic(topic));
     Ok(match request {
         Request::Commit(commit) => {
-            let is_rejected = |it: &AlterOffsets| !uses(Operation::Read, &it.topic);
+            let is_rejected = |it: &AlterOffsets| !is_allowed(Operation::Read, &it.topic);
             remove_denied(&mut commit.offsets, is_rejected)
         }
         Request::CommitInTransaction(commit) => {
-            let is_rejected = |it: &AlterOffsets| !uses(Operation::Read, &it.topic);
+            let is_rejected = |it: &AlterOffsets| !is_allowed(Operation::Read, &it.topic);
             remove_denied(&mut commit.commit.offsets, is_rejected)
         }
         Request::DeleteOffsets { partitions, .. } => {
-            remove_denied(partitions, |(topic, _)| !uses(Operation::Read, topic))
+            remove_denied(partitions, |(topic, _)| !is_allowed(Operation::Read, topic))
         }
         Request::StreamsHeartbeat(heartbeat) => {
             for topic in heartbeat.topology.iter().flat_map(|it| it.topics()) {
-                caller.may(Operation::Describe, Resource::topic(topic))?;
+                caller.authorize(Operation::Describe, Resource::topic(topic))?;
             }
             DeniedItems::Nothing
         }
-        Request::DescribeStreams { .. } => DeniedItems::FromLists,
+        Request::DescribeStreams { .. } => DeniedItems::FilterResponse,
         Request::FetchOffsets(fetch) => match &mut fetch.partitions {
             Some(topics) => {
                 let rejected =
-                    topics.extract_if(.., |(topic, _)| !uses(Operation::Describe, topic));
+                    topics.extract_if(.., |(topic, _)| !is_allowed(Operation::Describe, topic));
                 DeniedItems::Offsets(rejected.flat_map(rejected_offsets).collect())
             }
-            None => DeniedItems::FromLists,
+            None => DeniedItems::FilterResponse,
         },
         Request::ConsumerHeartbeat(heartbeat) => {
             let topics = heartbeat.subscribed_topics.iter().flatten();
             for topic in topics {
-                caller.may(Operation::Describe, Resource::topic(topic))?;
+                caller.authorize(Operation::Describe, Resource::topic(topic))?;
             }
             DeniedItems::Nothing
         }
         Request::ShareHeartbeat(heartbeat) => {
             for topic in heartbeat.subscribed_topics.iter().flatten() {
-                caller.may(Operation::Describe, Resource::topic(topic))?;
+                caller.authorize(Operation::Describe, Resource::topic(topic))?;
             }
             DeniedItems::Nothing
         }
         Request::Describe {
-            only: Some(GroupType::Consumer | GroupType::Share),
+            required_type: Some(GroupType::Consumer | GroupType::Share),
             ..
-        } => DeniedItems::FromLists,
+        } => DeniedItems::FilterResponse,
         Request::List if !caller.can(Operation::Describe, Resource::CLUSTER) => {
-            DeniedItems::FromLists
+            DeniedItems::FilterResponse
         }
         _ => DeniedItems::Nothing,
     })
@@ -165,10 +166,10 @@ fn needed(request: &Request) -> Option<(Operation, &str)> {
 impl DeniedItems {
     /// Returns the response if every item was denied, so that the coordinator is not needed.
     pub(super) fn is_all_of(&self, request: &Request) -> Option<Response> {
-        let Self::Places(rejected) = self else {
+        let Self::Positions(rejected) = self else {
             return None;
         };
-        let codes = vec![REJECTED; rejected.len()];
+        let codes = vec![UNAUTHORIZED; rejected.len()];
         match request {
             Request::Commit(commit) if commit.offsets.is_empty() => {
                 Some(Response::Committed(codes))
@@ -185,32 +186,32 @@ impl DeniedItems {
 
     /// Filters the coordinator's response and adds the errors for denied items.
     pub(super) fn apply_to(self, caller: &Caller<'_>, response: Response) -> Response {
-        let describes = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
+        let can_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
         match (self, response) {
-            (Self::Places(rejected), Response::Committed(codes)) => {
-                Response::Committed(in_places(&rejected, codes))
+            (Self::Positions(rejected), Response::Committed(codes)) => {
+                Response::Committed(merge_codes(&rejected, codes))
             }
-            (Self::Places(rejected), Response::OffsetsDeleted(codes)) => {
-                Response::OffsetsDeleted(in_places(&rejected, codes))
+            (Self::Positions(rejected), Response::OffsetsDeleted(codes)) => {
+                Response::OffsetsDeleted(merge_codes(&rejected, codes))
             }
             (Self::Offsets(rejected), Response::Offsets(mut offsets)) => {
                 offsets.extend(rejected);
                 Response::Offsets(offsets)
             }
-            (Self::FromLists, Response::Offsets(mut offsets)) => {
-                offsets.retain(|offset| describes(&offset.topic));
+            (Self::FilterResponse, Response::Offsets(mut offsets)) => {
+                offsets.retain(|offset| can_describe(&offset.topic));
                 Response::Offsets(offsets)
             }
-            (Self::FromLists, Response::StreamsDescribed(group)) => {
-                if group.topology.topics().all(|topic| describes(topic)) {
+            (Self::FilterResponse, Response::StreamsDescribed(group)) => {
+                if group.topology.topics().all(|topic| can_describe(topic)) {
                     return Response::StreamsDescribed(group);
                 }
                 let message = "the group uses topics that the client may not describe";
-                rejected(Rejection::new(REJECTED, message))
+                rejected(Rejection::new(UNAUTHORIZED, message))
             }
             // The members' assignments reveal topic names.
-            (Self::FromLists, Response::Described(group)) => {
-                let unknown = topics_of(&group).find(|topic| !describes(topic));
+            (Self::FilterResponse, Response::Described(group)) => {
+                let unknown = topics_of(&group).find(|topic| !can_describe(topic));
                 let rejection = unknown.map(|topic| {
                     let topic = Resource::topic(topic);
                     caller.rejection(Operation::Describe, topic)
@@ -223,21 +224,21 @@ impl DeniedItems {
 }
 
 /// Removes the denied items and records their positions.
-fn remove_denied<T>(all: &mut Vec<T>, is_rejected: impl Fn(&T) -> bool) -> DeniedItems {
-    let rejected: Vec<bool> = all.iter().map(is_rejected).collect();
+fn remove_denied<T>(items: &mut Vec<T>, is_rejected: impl Fn(&T) -> bool) -> DeniedItems {
+    let rejected: Vec<bool> = items.iter().map(is_rejected).collect();
     if !rejected.contains(&true) {
         return DeniedItems::Nothing;
     }
-    let mut places = rejected.iter();
-    all.retain(|_| !places.next().expect("there is one slot per item"));
-    DeniedItems::Places(rejected)
+    let mut flags = rejected.iter();
+    items.retain(|_| !flags.next().expect("there is one slot per item"));
+    DeniedItems::Positions(rejected)
 }
 
 /// Merges the coordinator's codes with those of the denied items, in request order.
-fn in_places(rejected: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
+fn merge_codes(rejected: &[bool], codes: Vec<ErrorCode>) -> Vec<ErrorCode> {
     let mut codes = codes.into_iter();
     let code = |is_rejected: &bool| match is_rejected {
-        true => REJECTED,
+        true => UNAUTHORIZED,
         false => codes.next().unwrap_or(ErrorCode::UnknownServerError),
     };
     rejected.iter().map(code).collect()
@@ -251,7 +252,7 @@ fn rejected_offsets(
         topic: topic.clone(),
         partition,
         committed: None,
-        error: REJECTED,
+        error: UNAUTHORIZED,
     })
 }
 
@@ -260,11 +261,11 @@ fn topics_of(group: &DescribedGroup) -> impl Iterator<Item = &str> {
     let assigned = members.filter_map(|member| member.consumer.as_ref());
     let topics = assigned.flat_map(|it| it.current.iter().chain(&it.target));
     // A share member's topics are assigned only after they have been initialized.
-    let sharing = group
+    let share_members = group
         .members
         .iter()
         .filter(|_| group.group_type == GroupType::Share);
-    let subscribed = sharing.flat_map(|member| &member.subscribed_topics);
+    let subscribed = share_members.flat_map(|member| &member.subscribed_topics);
     topics
         .map(|(_, topic, _)| topic)
         .chain(subscribed)
@@ -285,24 +286,25 @@ mod tests {
 
     #[test]
     fn rejections_keep_the_positions_of_their_offsets() {
-        let mut all = vec!["a", "secret", "b", "secret"];
-        let DeniedItems::Places(rejected) = remove_denied(&mut all, |it| *it == "secret") else {
+        let mut items = vec!["a", "secret", "b", "secret"];
+        let DeniedItems::Positions(rejected) = remove_denied(&mut items, |it| *it == "secret")
+        else {
             panic!("something was refused");
         };
-        assert_eq!(all, ["a", "b"]);
-        let codes = in_places(
+        assert_eq!(items, ["a", "b"]);
+        let codes = merge_codes(
             &rejected,
             vec![ErrorCode::None, ErrorCode::StaleMemberEpoch],
         );
         let expected = [
             ErrorCode::None,
-            REJECTED,
+            UNAUTHORIZED,
             ErrorCode::StaleMemberEpoch,
-            REJECTED,
+            UNAUTHORIZED,
         ];
         assert_eq!(codes, expected);
         assert!(matches!(
-            remove_denied(&mut all, |_| false),
+            remove_denied(&mut items, |_| false),
             DeniedItems::Nothing
         ));
     }

@@ -41,21 +41,21 @@ pub async fn call(shard: &Rc<Shard>, caller: &Caller<'_>, mut request: Request) 
         );
     }
     let response = match (withheld, response) {
-        (DeniedItems::FromLists, Response::Listed(groups)) => {
-            let known = |it: ListedGroup| {
+        (DeniedItems::FilterResponse, Response::Listed(groups)) => {
+            let visible = |it: ListedGroup| {
                 let may_know = caller.can(Operation::Describe, Resource::group(&it.group));
                 may_know.then_some(it)
             };
-            Response::Listed(shard.pace().filter_map(groups, known).await)
+            Response::Listed(shard.pace().filter_map(groups, visible).await)
         }
         (withheld, response) => withheld.apply_to(caller, response),
     };
-    without_unknown(shard, caller, response)
+    without_unauthorized(shard, caller, response)
 }
 
 /// Removes from an assignment the topics that the member may not describe. The names of a
 /// subscription are authorized only when they are sent, and the ACLs may have changed since.
-fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -> Response {
+fn without_unauthorized(shard: &Shard, caller: &Caller<'_>, mut response: Response) -> Response {
     if let Response::ConsumerHeartbeat {
         assignment: Some(assigned),
         ..
@@ -63,8 +63,8 @@ fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -
         && caller.permissions.is_some()
     {
         let cluster = shard.metadata().cluster();
-        assigned.retain(|of| {
-            let topic = cluster.topic(of.topic);
+        assigned.retain(|owned| {
+            let topic = cluster.topic(owned.topic);
             let may_know = |name: &str| caller.can(Operation::Describe, Resource::topic(name));
             topic.is_none_or(|topic| may_know(&topic.name))
         });
@@ -72,18 +72,18 @@ fn without_unknown(shard: &Shard, caller: &Caller<'_>, mut response: Response) -
     response
 }
 
-/// Like [`call`], for a heartbeat that may be held. The hold ends when `enough` resolves.
+/// Like [`call`], for a heartbeat that may be held. The hold ends when `release` resolves.
 pub async fn call_until(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     mut request: Request,
-    enough: impl Future<Output = ()>,
+    release: impl Future<Output = ()>,
 ) -> Response {
     if let Err(rejection) = authorize(caller, &mut request) {
         return rejected(rejection);
     }
     let groups = Groups::of(shard);
-    groups.call_until(client(caller), request, enough).await
+    groups.call_until(client(caller), request, release).await
 }
 
 /// Commits offsets in a producer's transaction.
@@ -95,7 +95,7 @@ pub async fn commit_in_transaction(
     commit: TransactionalCommit,
 ) -> Response {
     let id = Resource::transactional_id(&transaction.id);
-    if let Err(rejection) = caller.may(Operation::Write, id) {
+    if let Err(rejection) = caller.authorize(Operation::Write, id) {
         return rejected(rejection);
     }
     let mut request = Request::CommitInTransaction(commit);

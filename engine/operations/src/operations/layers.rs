@@ -47,8 +47,8 @@ impl Layer {
 
 /// A snapshot of this broker's settings from all sources.
 pub struct Layers {
-    own: Vec<Override>,
-    of_all: Vec<Override>,
+    broker_overrides: Vec<Override>,
+    cluster_overrides: Vec<Override>,
     configured: Vec<Entry>,
     settings_of_kafka: BTreeMap<&'static str, String>,
     /// Cached chains for all topic defaults, because a request may describe thousands of topics.
@@ -58,10 +58,10 @@ pub struct Layers {
 impl Layers {
     pub fn of(shard: &Shard) -> Self {
         let cluster = shard.metadata().cluster();
-        let own = NamedOwner::broker(shard.broker());
+        let owner = NamedOwner::broker(shard.broker());
         Self {
-            own: cluster.named_configs(&own).to_vec(),
-            of_all: cluster.named_configs(&NamedOwner::all_brokers()).to_vec(),
+            broker_overrides: cluster.named_configs(&owner).to_vec(),
+            cluster_overrides: cluster.named_configs(&NamedOwner::all_brokers()).to_vec(),
             configured: shard.config().entries(),
             settings_of_kafka: shard.config().settings_of_kafka.clone(),
             of_topics: OnceCell::new(),
@@ -71,18 +71,18 @@ impl Layers {
     /// Returns the names of all broker settings: the configuration keys and Kafka's remaining
     /// settings.
     pub fn names(&self) -> BTreeSet<String> {
-        let own = self.configured.iter().map(|entry| entry.name);
+        let native_names = self.configured.iter().map(|entry| entry.name);
         let kafka_settings = catalogue::brokers().filter(|setting| !setting.row.is_internal);
-        let all = own.chain(kafka_settings.map(|setting| setting.row.name));
-        all.map(str::to_owned).collect()
+        let names = native_names.chain(kafka_settings.map(|setting| setting.row.name));
+        names.map(str::to_owned).collect()
     }
 
     /// Returns the values of a setting, the effective one first. Empty if it is unset and has no
     /// default.
     pub fn chain(&self, name: &str) -> Vec<Layer> {
         let dynamic = [
-            (&self.own, ConfigSource::DynamicBroker),
-            (&self.of_all, ConfigSource::DynamicDefaultBroker),
+            (&self.broker_overrides, ConfigSource::DynamicBroker),
+            (&self.cluster_overrides, ConfigSource::DynamicDefaultBroker),
         ];
         let dynamic = dynamic.into_iter().filter_map(|(settings, source)| {
             let entry = settings.iter().find(|entry| entry.name == name)?;
@@ -93,7 +93,7 @@ impl Layers {
         chain.retain(|_| {
             catalogue::broker(name).is_none_or(|it| it.row.change != catalogue::Change::ReadOnly)
         });
-        chain.extend(self.fixed(name));
+        chain.extend(self.static_layers(name));
         chain
     }
 
@@ -111,7 +111,7 @@ impl Layers {
     }
 
     /// Returns the static and built-in values.
-    fn fixed(&self, name: &str) -> Vec<Layer> {
+    fn static_layers(&self, name: &str) -> Vec<Layer> {
         let row = catalogue::broker(name).map(|setting| setting.row);
         // With named listeners, the keys describe only the first one.
         let is_list = matches!(name, "listeners" | "advertised.listeners");
@@ -137,12 +137,12 @@ impl Layers {
         };
         match row.alias_of {
             Some((key, unit)) => {
-                let supported = self.fixed(key).into_iter();
-                let same = supported.filter_map(|layer| {
+                let supported = self.static_layers(key).into_iter();
+                let equivalent = supported.filter_map(|layer| {
                     let value = translated(name, &layer.value, unit)?;
                     Some(Layer::new(name, &value, layer.source))
                 });
-                same.take(1).collect()
+                equivalent.take(1).collect()
             }
             None => {
                 let configured = self.settings_of_kafka.get(name).into_iter();
@@ -187,10 +187,10 @@ fn translated(name: &str, value: &str, unit: Unit) -> Option<String> {
         Unit::Same => Some(value.to_owned()),
         Unit::Minutes | Unit::Hours => {
             let number: i64 = value.parse().ok()?;
-            let is_whole = number > 0 && number % unit.factor() == 0;
+            let is_exact_multiple = number > 0 && number % unit.factor() == 0;
             match number {
                 -1 => Some("-1".to_owned()),
-                _ => is_whole.then(|| (number / unit.factor()).to_string()),
+                _ => is_exact_multiple.then(|| (number / unit.factor()).to_string()),
             }
         }
     }

@@ -15,18 +15,18 @@ use millrace_shard::shard::pace::{Pace, offload};
 use super::Caller;
 
 /// The number of suggestions returned if nothing matches.
-const NEAR: usize = 3;
+const MAX_SUGGESTIONS: usize = 3;
 
 /// Maximum edit distance of a suggestion.
 const MAX_EDIT_DISTANCE: usize = 3;
 
 /// Longer search terms get no suggestions.
-const MAX_WORD: usize = 64;
+const MAX_TERM_LEN: usize = 64;
 
 /// The parameters of a topic search.
 pub struct TopicFilter<'a> {
     /// A substring of the name, case-insensitive.
-    pub word: &'a str,
+    pub term: &'a str,
     /// The last topic of the previous page.
     pub after: Option<&'a str>,
     pub limit: usize,
@@ -50,10 +50,10 @@ pub struct Page {
 pub async fn list(shard: &Shard, caller: &Caller<'_>, requested: TopicFilter<'_>) -> Page {
     // Cloning is cheap: the copy shares its data with the original.
     let cluster: Cluster = shard.metadata().cluster().clone();
-    let word = requested.word.to_ascii_lowercase();
+    let term = requested.term.to_ascii_lowercase();
     let (mut matching, mut pace) = (Vec::new(), shard.pace());
     for topic in cluster.topics() {
-        let matches = word.is_empty() || topic.name.to_ascii_lowercase().contains(&word);
+        let matches = term.is_empty() || topic.name.to_ascii_lowercase().contains(&term);
         if matches && caller.can(Operation::Describe, Resource::topic(&topic.name)) {
             matching.push(topic);
         }
@@ -82,9 +82,9 @@ pub async fn list(shard: &Shard, caller: &Caller<'_>, requested: TopicFilter<'_>
     };
     let page = matching.iter().skip(from).take(requested.limit);
     let topics: Vec<ClusterTopic> = page.map(|topic| (*topic).clone()).collect();
-    let near = match total {
-        0 if !word.is_empty() && word.len() <= MAX_WORD => {
-            near(caller, &cluster, &word, &mut pace).await
+    let suggestions = match total {
+        0 if !term.is_empty() && term.len() <= MAX_TERM_LEN => {
+            suggest(caller, &cluster, &term, &mut pace).await
         }
         _ => Vec::new(),
     };
@@ -92,44 +92,44 @@ pub async fn list(shard: &Shard, caller: &Caller<'_>, requested: TopicFilter<'_>
         total,
         has_more: from + topics.len() < total,
         topics,
-        near,
+        near: suggestions,
     }
 }
 
-async fn near(
+async fn suggest(
     caller: &Caller<'_>,
     cluster: &Cluster,
-    word: &str,
+    term: &str,
     pace: &mut Pace<'_>,
 ) -> Vec<Arc<str>> {
-    let mut near = BTreeSet::new();
+    let mut candidates = BTreeSet::new();
     for topic in cluster.topics() {
-        let changes = changes(word, &topic.name.to_ascii_lowercase());
-        if changes <= MAX_EDIT_DISTANCE.min(word.len() / 2)
+        let changes = prefix_distance(term, &topic.name.to_ascii_lowercase());
+        if changes <= MAX_EDIT_DISTANCE.min(term.len() / 2)
             && caller.can(Operation::Describe, Resource::topic(&topic.name))
         {
-            near.insert((changes, Arc::clone(&topic.name)));
-            if near.len() > NEAR {
-                near.pop_last();
+            candidates.insert((changes, Arc::clone(&topic.name)));
+            if candidates.len() > MAX_SUGGESTIONS {
+                candidates.pop_last();
             }
         }
         pace.step().await;
     }
-    near.into_iter().map(|(_, name)| name).collect()
+    candidates.into_iter().map(|(_, name)| name).collect()
 }
 
-/// Returns the smallest Levenshtein distance between `word` and any prefix of `name`.
-fn changes(word: &str, name: &str) -> usize {
-    let (word, name) = (word.as_bytes(), name.as_bytes());
-    let name = &name[..name.len().min(word.len() + MAX_EDIT_DISTANCE)];
+/// Returns the smallest Levenshtein distance between `term` and any prefix of `name`.
+fn prefix_distance(term: &str, name: &str) -> usize {
+    let (term, name) = (term.as_bytes(), name.as_bytes());
+    let name = &name[..name.len().min(term.len() + MAX_EDIT_DISTANCE)];
     let mut row: Vec<usize> = (0..=name.len()).collect();
-    for (at, letter) in word.iter().enumerate() {
+    for (at, letter) in term.iter().enumerate() {
         let mut diagonal = row[0];
         row[0] = at + 1;
         for (index, other) in name.iter().enumerate() {
-            let exchanged = diagonal + usize::from(letter != other);
+            let substitution = diagonal + usize::from(letter != other);
             diagonal = row[index + 1];
-            row[index + 1] = exchanged.min(diagonal + 1).min(row[index] + 1);
+            row[index + 1] = substitution.min(diagonal + 1).min(row[index] + 1);
         }
     }
     row.into_iter().min().unwrap_or(0)
@@ -141,14 +141,14 @@ mod tests {
 
     #[test]
     fn typos_have_a_small_edit_distance() {
-        for (word, name, expected) in [
+        for (term, name, expected) in [
             ("ordr", "orders", 1),
             ("orders", "orders", 0),
             ("oders", "orders-of-today", 1),
             ("payments", "x", 8),
             ("", "x", 0),
         ] {
-            assert_eq!(changes(word, name), expected, "{word} {name}");
+            assert_eq!(prefix_distance(term, name), expected, "{term} {name}");
         }
     }
 }

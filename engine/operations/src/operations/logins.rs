@@ -21,9 +21,9 @@ use millrace_runtime::{blocking, random_bits, sleep};
 use millrace_security::certificate::{self, PrincipalMapping};
 pub use millrace_security::credentials::SALT_LEN;
 use millrace_security::sasl::{
-    BoundLogin, BoundUser, CheckedPassword, Decoy, DelegationVerifier, GoodPasswords, JaasCheck,
-    JaasUsers, LoginFailure, Mechanism, NONCE_LEN, PasswordCheck, Progress, SaslSettings, Session,
-    Verifiers,
+    BoundLogin, BoundUser, CheckedPassword, Decoy, DelegationVerifier, JaasCheck, JaasUsers,
+    LoginFailure, Mechanism, NONCE_LEN, PasswordCache, PasswordCheck, Progress, SaslSettings,
+    Session, Verifiers,
 };
 use millrace_security::token::TokenVerifier;
 use millrace_security::{Now, Principal, Secret};
@@ -68,7 +68,7 @@ const MECHANISMS: [Mechanism; 3] = [
 
 /// A shard's authentication state: password cache, check limit and token verifier.
 pub struct Logins {
-    passwords: OnceCell<RefCell<GoodPasswords>>,
+    passwords: OnceCell<RefCell<PasswordCache>>,
     checks: MemoryBudget,
     /// `None` while tokens are not accepted.
     tokens: RefCell<Option<Arc<TokenVerifier>>>,
@@ -153,7 +153,7 @@ impl Logins {
     /// Too many checks are waiting.
     #[boxed]
     pub async fn check(&self, check: PasswordCheck) -> Result<CheckedPassword, BudgetError> {
-        let _turn = self.checks.acquire(1).await?;
+        let _permit = self.checks.acquire(1).await?;
         Ok(blocking(move || check.run()).await)
     }
 
@@ -174,22 +174,22 @@ impl Logins {
     /// The proof is wrong, or too many checks are waiting.
     #[boxed]
     pub async fn check_jaas(&self, check: JaasCheck) -> Result<BoundUser, NoLogin> {
-        let _turn = self.checks.acquire(1).await.map_err(io::Error::other)?;
+        let _permit = self.checks.acquire(1).await.map_err(io::Error::other)?;
         Ok(blocking(move || check.run()).await?)
     }
 
     /// Sets the token verifier. `None` disables token logins.
-    pub fn take_tokens_of(&self, issuer: Option<Arc<TokenVerifier>>) {
+    pub fn set_token_verifier(&self, issuer: Option<Arc<TokenVerifier>>) {
         self.tokens.replace(issuer);
         self.keys_changed.notify();
     }
 
     /// Returns whether the issuer's keys are loaded.
-    pub fn take_tokens(&self) -> bool {
+    pub fn accepts_tokens(&self) -> bool {
         self.tokens.borrow().is_some()
     }
 
-    /// Resolves at the next call of [`Self::take_tokens_of`].
+    /// Resolves at the next call of [`Self::set_token_verifier`].
     pub fn keys_changed(&self) -> Notified<'_> {
         self.keys_changed.notified()
     }
@@ -210,7 +210,7 @@ impl Logins {
         let verified = verifier.verify(&Secret::from(token.to_owned()), now_ms);
         let verified = verified.map_err(LoginFailure::from)?;
         let now_ms = u64::try_from(now_ms).unwrap_or(0);
-        let expiry_ms = now_ms.saturating_add(verified.left_ms);
+        let expiry_ms = now_ms.saturating_add(verified.remaining_ms);
         Ok((Principal::user(&verified.subject), expiry_ms))
     }
 
@@ -270,14 +270,16 @@ impl Logins {
         session.handshake(1, Mechanism::Plain.name(), &[Mechanism::Plain]);
         let message = [b"\0", user.as_bytes(), b"\0", password.expose()].concat();
         let message = Secret::new(message);
-        let progress = self.with_verifiers(shard, None, |by| {
-            session.authenticate(now, message.expose(), [0; NONCE_LEN], by)
+        let progress = self.with_verifiers(shard, None, |verifiers| {
+            session.authenticate(now, message.expose(), [0; NONCE_LEN], verifiers)
         })?;
         let response = match progress {
             Progress::Response(response) => response,
             Progress::Check(check) => {
                 let checked = self.check(check).await.map_err(io::Error::other)?;
-                self.with_verifiers(shard, None, |by| session.password_checked(now, checked, by))?
+                self.with_verifiers(shard, None, |verifiers| {
+                    session.password_checked(now, checked, verifiers)
+                })?
             }
         };
         match (response.failure, session.principal()) {
@@ -288,12 +290,12 @@ impl Logins {
         }
     }
 
-    fn passwords(&self) -> io::Result<&RefCell<GoodPasswords>> {
-        if let Some(known) = self.passwords.get() {
-            return Ok(known);
+    fn passwords(&self) -> io::Result<&RefCell<PasswordCache>> {
+        if let Some(cached) = self.passwords.get() {
+            return Ok(cached);
         }
         let key = Secret::new([random_bits()?, random_bits()?].concat());
-        let new = || RefCell::new(GoodPasswords::new(&key));
+        let new = || RefCell::new(PasswordCache::new(&key));
         Ok(self.passwords.get_or_init(new))
     }
 }

@@ -38,7 +38,7 @@
 //! callers. `decoding` applies schemas for `browse`.
 //!
 //! **Invariant:** every operation takes a [`Caller`] and no protocol type.
-//! **Invariant:** every operation first authorizes the caller ([`Caller::may`]), and records its
+//! **Invariant:** every operation first authorizes the caller ([`Caller::authorize`]), and records its
 //! changes in the audit log ([`Caller::audit_change`]).
 
 pub mod as_text;
@@ -94,24 +94,24 @@ use millrace_shard::shard::Shard;
 
 pub use caller::{Caller, CallerIdentity, Protocol};
 pub use permissions::Permissions;
-pub use secured::{awaited_security, is_secured, until_secured};
+pub use secured::{is_secured, missing_security, wait_until_secured};
 
 /// Whether a change is applied or only validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     /// Apply the change. On return it is durable and visible on every shard of this broker.
-    Make,
+    Apply,
     /// Apply it to a copy of this shard's metadata image, so that the same code validates it as a
     /// real change.
-    Rehearse,
+    ValidateOnly,
 }
 
 impl Intent {
     /// Converts a request's `validate_only` flag.
-    pub fn of(validate_only: bool) -> Self {
+    pub fn from_validate_only(validate_only: bool) -> Self {
         match validate_only {
-            true => Self::Rehearse,
-            false => Self::Make,
+            true => Self::ValidateOnly,
+            false => Self::Apply,
         }
     }
 }
@@ -119,7 +119,7 @@ impl Intent {
 /// Applies or validates a metadata change.
 async fn change(shard: &Shard, request: ClusterRequest, intent: Intent) -> Result<(), Rejection> {
     match intent {
-        Intent::Rehearse => shard.metadata().cluster().dry_run(request),
-        Intent::Make => shard.controller().request(request).await.map(drop),
+        Intent::ValidateOnly => shard.metadata().cluster().dry_run(request),
+        Intent::Apply => shard.controller().request(request).await.map(drop),
     }
 }

@@ -54,7 +54,7 @@ pub fn find_in<'a>(
 ) -> Result<ResolvedTopic<&'a str>, Rejection> {
     let (topic, rejection) = match topic_ref {
         TopicRef::Name(name) => (
-            cluster.topic_named(name),
+            cluster.topic_by_name(name),
             ErrorCode::UnknownTopicOrPartition,
         ),
         TopicRef::Id(id) => (cluster.topic(id), ErrorCode::UnknownTopicId),
@@ -73,7 +73,7 @@ pub fn find_in<'a>(
 ///
 /// # Errors
 /// The caller is not authorized, whether or not the topic exists; or the topic does not exist.
-pub fn find_for(
+pub fn find_authorized(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
@@ -81,8 +81,8 @@ pub fn find_for(
 ) -> Result<ResolvedTopic, Rejection> {
     let found = find(shard, topic_ref);
     match (&found, topic_ref) {
-        (Ok(known), _) => caller.may_with_topic(operation, known.id, &known.name)?,
-        (Err(_), TopicRef::Name(name)) => caller.may(operation, Resource::topic(name))?,
+        (Ok(resolved), _) => caller.authorize_topic(operation, resolved.id, &resolved.name)?,
+        (Err(_), TopicRef::Name(name)) => caller.authorize(operation, Resource::topic(name))?,
         // Ids cannot be guessed, so the error reveals nothing.
         (Err(_), TopicRef::Id(_)) => {}
     }
@@ -104,7 +104,7 @@ pub fn may_use(
     }
     let cluster = shard.metadata().cluster();
     match cluster.topic(topic) {
-        Some(known) => caller.may_with_topic(operation, topic, &known.name),
+        Some(resolved) => caller.authorize_topic(operation, topic, &resolved.name),
         None => Ok(()),
     }
 }
@@ -155,6 +155,6 @@ impl<Name: Display> ResolvedTopic<Name> {
 }
 
 /// Returns whether this is a valid topic name.
-pub fn is_legal(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     TopicName::parse(name).is_ok()
 }

@@ -35,9 +35,9 @@ pub struct OpenTransactions {
 }
 
 impl OpenTransactions {
-    fn add(&mut self, more: Vec<OpenTransaction>) {
-        self.total += more.len();
-        self.transactions.extend(more);
+    fn add(&mut self, transactions: Vec<OpenTransaction>) {
+        self.total += transactions.len();
+        self.transactions.extend(transactions);
         self.transactions.sort_by_key(|it| it.started_ms);
         self.transactions.truncate(MAX_DESCRIBED);
     }
@@ -75,9 +75,9 @@ pub async fn list(
     let mut pace = shard.pace();
     // Only the description has the start time.
     while !listed.as_slice().is_empty() {
-        let some = listed.by_ref().take(MAX_DESCRIBED);
-        let describing = some.map(|it| describe(shard, caller, it.transactional_id));
-        let described = join::all(describing, MAX_CONCURRENCY).await;
+        let chunk = listed.by_ref().take(MAX_DESCRIBED);
+        let descriptions = chunk.map(|it| describe(shard, caller, it.transactional_id));
+        let described = join::all(descriptions, MAX_CONCURRENCY).await;
         pace.steps(described.len()).await;
         open.add(described.into_iter().flatten().collect());
     }
@@ -91,18 +91,19 @@ async fn describe(
     transactional_id: String,
 ) -> Option<OpenTransaction> {
     let request = Request::Describe { transactional_id };
-    let Response::Described(found) = transactions::call_local(shard, caller, request).await else {
+    let Response::Described(described) = transactions::call_local(shard, caller, request).await
+    else {
         return None;
     };
-    let topics = || found.partitions.topics();
+    let topics = || described.partitions.topics();
     OPEN_STATES
-        .contains(&found.state.name())
+        .contains(&described.state.name())
         .then(|| OpenTransaction {
-            transactional_id: found.transactional_id.clone(),
-            producer_id: found.producer.id.0,
-            started_ms: found.started.0,
-            state: found.state.name().to_owned(),
-            timeout_ms: found.timeout_ms,
+            transactional_id: described.transactional_id.clone(),
+            producer_id: described.producer.id.0,
+            started_ms: described.started.0,
+            state: described.state.name().to_owned(),
+            timeout_ms: described.timeout_ms,
             coordinator: shard.broker().0,
             partition_count: topics().map(|(_, partitions)| partitions.len()).sum(),
             topics: topics()

@@ -47,14 +47,14 @@ where
     let mut pace = shard.pace();
     for (at, (log, query)) in queries.into_iter().enumerate() {
         pace.step().await;
-        let (places, queries) = of_owner.entry(shard.owner(log)).or_default();
-        places.push(at);
+        let (positions, queries) = of_owner.entry(shard.owner(log)).or_default();
+        positions.push(at);
         queries.push((log, query));
     }
-    let all = of_owner.into_iter().map(|(owner, (places, queries))| {
+    let calls = of_owner.into_iter().map(|(owner, (positions, queries))| {
         let responses = &responses;
         async move {
-            let responded = shard.on(owner, move |owner| async move {
+            let results = shard.on(owner, move |owner| async move {
                 if owner.tiering().has_stores()
                     && queries.iter().any(|(log, _)| may_be_remote(&owner, *log))
                 {
@@ -70,21 +70,21 @@ where
                 }
                 responses
             });
-            let mut responded = match responded.await {
-                Ok(responded) => responded.into_iter(),
+            let mut results = match results.await {
+                Ok(results) => results.into_iter(),
                 Err(rejection) => {
-                    let rejected = places.iter().map(|_| Err(rejection.clone()));
+                    let rejected = positions.iter().map(|_| Err(rejection.clone()));
                     rejected.collect::<Vec<_>>().into_iter()
                 }
             };
-            for at in places {
-                responses.borrow_mut()[at] = responded.next();
+            for at in positions {
+                responses.borrow_mut()[at] = results.next();
             }
         }
     });
-    JoinAll::new(all).await;
-    let responded = responses.into_inner().into_iter();
-    responded
+    JoinAll::new(calls).await;
+    let results = responses.into_inner().into_iter();
+    results
         .map(|respond| respond.expect("each owner returns one result per query"))
         .collect()
 }
@@ -117,7 +117,7 @@ async fn handle_concurrently<Q, A, F: Future<Output = A>>(
 }
 
 /// Like [`call_owners`], but passes through queries that have already failed.
-pub(crate) async fn call_owners_unless<Q, A, F>(
+pub(crate) async fn call_owners_unless_failed<Q, A, F>(
     shard: &Rc<Shard>,
     queries: Vec<Result<(LogId, Q), Rejection>>,
     response: impl Fn(Rc<Shard>, LogId, Q) -> F + Copy + Send + 'static,
@@ -139,9 +139,9 @@ where
         }
     }
     let mut responses = call_owners(shard, open, response).await.into_iter();
-    let responded = rejected.into_iter().map(|rejection| match rejection {
+    let results = rejected.into_iter().map(|rejection| match rejection {
         Some(rejection) => Err(rejection),
         None => responses.next().expect("there is one result per query"),
     });
-    responded.collect()
+    results.collect()
 }

@@ -1,6 +1,6 @@
 //! Authorization of callers.
 //!
-//! Every operation calls [`Caller::may`] first, whatever the protocol. If no ACLs apply, a check
+//! Every operation calls [`Caller::authorize`] first, whatever the protocol. If no ACLs apply, a check
 //! costs one branch.
 
 use std::cell::RefCell;
@@ -25,7 +25,7 @@ pub struct Permissions<'a> {
 
 impl<'a> Permissions<'a> {
     /// Creates permissions without a cache.
-    pub fn of(rules: &'a Rules) -> Self {
+    pub fn uncached(rules: &'a Rules) -> Self {
         Self {
             rules,
             permission_cache: None,
@@ -35,27 +35,27 @@ impl<'a> Permissions<'a> {
 
 impl Caller<'_> {
     /// Authorizes an operation on a resource. A denial is audited.
-    pub fn may(&self, operation: Operation, with: Resource<'_>) -> Result<(), Rejection> {
-        match self.can(operation, with) {
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Rejection> {
+        match self.can(operation, resource) {
             true => Ok(()),
-            false => Err(self.rejected(operation, with)),
+            false => Err(self.rejected(operation, resource)),
         }
     }
 
-    /// Like `may`, but the same permission on the cluster also suffices.
-    pub(crate) fn may_or_with_cluster(
+    /// Like `authorize`, but the same permission on the cluster also suffices.
+    pub(crate) fn authorize_resource_or_cluster(
         &self,
         operation: Operation,
-        with: Resource<'_>,
+        resource: Resource<'_>,
     ) -> Result<(), Rejection> {
         match self.can(operation, Resource::CLUSTER) {
             true => Ok(()),
-            false => self.may(operation, with),
+            false => self.authorize(operation, resource),
         }
     }
 
-    /// Like `may`, for an existing topic. Uses the connection's cache.
-    pub(crate) fn may_with_topic(
+    /// Like `authorize`, for an existing topic. Uses the connection's cache.
+    pub(crate) fn authorize_topic(
         &self,
         operation: Operation,
         id: TopicId,
@@ -69,9 +69,9 @@ impl Caller<'_> {
             return Ok(());
         };
         let is_allowed = match permission_cache {
-            Some(known) => {
-                let mut known = known.borrow_mut();
-                known.allows(rules, self.subject(), operation, id, name)
+            Some(cache) => {
+                let mut cache = cache.borrow_mut();
+                cache.allows(rules, self.subject(), operation, id, name)
             }
             None => rules.allows(self.subject(), operation, Resource::topic(name)),
         };
@@ -81,21 +81,24 @@ impl Caller<'_> {
         }
     }
 
-    /// Like `may`, but returns a `bool`. For one of several explicitly named resources.
-    pub fn has_permission(&self, operation: Operation, with: Resource<'_>) -> bool {
-        self.may(operation, with).is_ok()
+    /// Like `authorize`, but returns a `bool`. For one of several explicitly named resources.
+    pub fn has_permission(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorize(operation, resource).is_ok()
     }
 
     /// Returns whether the ACLs allow the operation, without auditing a denial. Used to filter
     /// listings silently.
-    pub fn can(&self, operation: Operation, with: Resource<'_>) -> bool {
+    pub fn can(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let permissions = self.permissions.as_ref();
-        permissions
-            .is_none_or(|permissions| permissions.rules.allows(self.subject(), operation, with))
+        permissions.is_none_or(|permissions| {
+            permissions
+                .rules
+                .allows(self.subject(), operation, resource)
+        })
     }
 
     /// Returns whether the ACLs allow the operation on any resource of this type.
-    pub(crate) fn can_with_any(&self, operation: Operation, kind: ResourceType) -> bool {
+    pub(crate) fn can_access_any(&self, operation: Operation, kind: ResourceType) -> bool {
         let permissions = self.permissions.as_ref();
         permissions.is_none_or(|permissions| {
             permissions
@@ -108,34 +111,36 @@ impl Caller<'_> {
     pub fn can_find_coordinators(&self) -> bool {
         [Operation::Read, Operation::Describe, Operation::Delete]
             .into_iter()
-            .any(|operation| self.can_with_any(operation, ResourceType::Group))
+            .any(|operation| self.can_access_any(operation, ResourceType::Group))
     }
 
     /// Returns the allowed operations on a resource, one bit per operation code. Returns 0 if the
     /// caller may not describe it.
-    pub fn operations(&self, with: Resource<'_>) -> i32 {
+    pub fn operations(&self, resource: Resource<'_>) -> i32 {
         match &self.permissions {
             None => {
-                let all = operations_of(with.kind).iter();
-                all.fold(0, |bits, operation| bits | 1 << operation.number())
+                let supported = operations_of(resource.kind).iter();
+                supported.fold(0, |bits, operation| bits | 1 << operation.number())
             }
-            Some(_) if !self.can(Operation::Describe, with) => 0,
+            Some(_) if !self.can(Operation::Describe, resource) => 0,
             Some(permissions) => permissions
                 .rules
-                .authorized_operations(self.subject(), with),
+                .authorized_operations(self.subject(), resource),
         }
     }
 
-    fn rejected(&self, operation: Operation, with: Resource<'_>) -> Rejection {
-        let rejection = self.rejection(operation, with);
+    fn rejected(&self, operation: Operation, resource: Resource<'_>) -> Rejection {
+        let rejection = self.rejection(operation, resource);
         let denied = Denied {
             operation: operation.name(),
-            resource: with.kind.name(),
-            name: with.name,
+            resource: resource.kind.name(),
+            name: resource.name,
         };
         let rule = || {
             let explained = self.permissions.map(|permissions| {
-                let explanation = permissions.rules.explain(self.subject(), operation, with);
+                let explanation = permissions
+                    .rules
+                    .explain(self.subject(), operation, resource);
                 explanation.reason.to_string()
             });
             explained.unwrap_or_default()
@@ -146,8 +151,8 @@ impl Caller<'_> {
     }
 
     /// Builds the authorization error for the caller.
-    pub fn rejection(&self, operation: Operation, with: Resource<'_>) -> Rejection {
-        let code = match with.kind {
+    pub fn rejection(&self, operation: Operation, resource: Resource<'_>) -> Rejection {
+        let code = match resource.kind {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
             ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
@@ -156,7 +161,7 @@ impl Caller<'_> {
                 ErrorCode::DelegationTokenAuthorizationFailed
             }
         };
-        let (user, kind, name) = (self.principal(), with.kind, with.name);
+        let (user, kind, name) = (self.principal(), resource.kind, resource.name);
         let message = format!("{user} is not authorized to {operation} the {kind} `{name}`");
         Rejection::new(code, message)
     }
@@ -201,23 +206,27 @@ mod tests {
             audit: &audit,
         };
         let topic = Resource::topic("t");
-        assert!(open.may(Operation::Read, topic).is_ok());
+        assert!(open.authorize(Operation::Read, topic).is_ok());
         assert_eq!(open.operations(topic), 3_576);
         assert_eq!(open.operations(Resource::CLUSTER), 8_096);
         let rules = Rules::new(&Cluster::default(), Policy::default());
         let closed = Caller {
-            permissions: Some(Permissions::of(&rules)),
+            permissions: Some(Permissions::uncached(&rules)),
             ..open
         };
         assert_eq!(closed.operations(topic), 0);
-        let code = |with| closed.may(Operation::Read, with).map_err(|it| it.code);
+        let code = |resource| {
+            closed
+                .authorize(Operation::Read, resource)
+                .map_err(|it| it.code)
+        };
         let rejected = [
             (topic, ErrorCode::TopicAuthorizationFailed),
             (Resource::group("g"), ErrorCode::GroupAuthorizationFailed),
             (Resource::CLUSTER, ErrorCode::ClusterAuthorizationFailed),
         ];
-        for (with, expected) in rejected {
-            assert_eq!(code(with), Err(expected));
+        for (resource, expected) in rejected {
+            assert_eq!(code(resource), Err(expected));
         }
     }
 }

@@ -20,7 +20,7 @@ pub async fn set(
     topic: TopicId,
     is_pinned: bool,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     store(shard, topic, is_pinned).await?;
     let action = if is_pinned {
         "topic pinned"

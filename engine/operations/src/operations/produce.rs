@@ -50,9 +50,9 @@ pub(crate) async fn produce_batch(
     log: LogId,
     batch: Bytes,
 ) -> Result<Offset, Rejection> {
-    let takes = records::admit_producer(shard, caller, log)?;
-    shard.metadata().led(log)?;
-    records::check_batch_len(batch.len(), takes.longest_batch)?;
+    let limits = records::admit_producer(shard, caller, log)?;
+    shard.metadata().leading_epoch(log)?;
+    records::check_batch_len(batch.len(), limits.max_batch_len)?;
     let append = async move |shard: Rc<Shard>| append(&shard, log, batch).await;
     call_owner(shard, log, append).await
 }
@@ -80,10 +80,10 @@ async fn append(shard: &Rc<Shard>, log: LogId, mut batch: Bytes) -> Result<Offse
         .await?;
     let checked = partition.check_records(&mut batch, ValidationLevel::Header, shard.budget());
     let growth = checked.await.map_err(|rejected| rejected.rejection)?;
-    let too_late = async {
+    let timed_out = async {
         sleep(TIMEOUT).await;
         let message = "not all replicas have the record yet; it may still be stored";
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    or(log_io::append(&partition, &batch, growth), too_late).await
+    or(log_io::append(&partition, &batch, growth), timed_out).await
 }

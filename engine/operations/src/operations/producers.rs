@@ -12,8 +12,8 @@ use millrace_shard::shard::Shard;
 use millrace_storage::ActiveProducer;
 
 use super::Caller;
-use super::owners::call_owners_unless;
-use super::records::{Queries, allowed};
+use super::owners::call_owners_unless_failed;
+use super::records::{Queries, authorize_queries};
 
 /// An idempotent producer of a partition.
 pub struct DescribedProducer {
@@ -34,13 +34,13 @@ pub async fn describe(
     caller: &Caller<'_>,
     queries: Queries<()>,
 ) -> Vec<Result<Vec<DescribedProducer>, Rejection>> {
-    let queries = allowed(shard, caller, Operation::Read, queries);
+    let queries = authorize_queries(shard, caller, Operation::Read, queries);
     let list = |shard: Rc<Shard>, log, ()| async move {
         let log = shard.metadata().log_for_producers(log);
         let replica = shard.in_sync_replica(log).await?;
         Ok(shard.spawn_catch_up(producers_of(replica)).await)
     };
-    call_owners_unless(shard, queries, list).await
+    call_owners_unless_failed(shard, queries, list).await
 }
 
 async fn producers_of(replica: Rc<Partition>) -> Vec<DescribedProducer> {

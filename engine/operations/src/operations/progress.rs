@@ -109,14 +109,14 @@ pub struct GroupSummary {
 /// The coordinators are not loaded yet.
 #[boxed]
 pub async fn all(shard: &Rc<Shard>, caller: &Caller<'_>) -> Result<Vec<GroupSummary>, Rejection> {
-    let (mut all, _) = without_ends(shard, caller).await?;
-    find_ends(shard, all.iter_mut().flat_map(|it| &mut it.places)).await;
-    Ok(all)
+    let (mut groups, _) = list_without_ends(shard, caller).await?;
+    find_ends(shard, groups.iter_mut().flat_map(|it| &mut it.places)).await;
+    Ok(groups)
 }
 
 /// Like [`all`], but does not open the consumed partitions. Also returns whether groups without
 /// members may lack partitions because of [`MAX_UNREAD`].
-pub(crate) async fn without_ends(
+pub(crate) async fn list_without_ends(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
 ) -> Result<(Vec<GroupSummary>, bool), Rejection> {
@@ -124,20 +124,20 @@ pub(crate) async fn without_ends(
         Response::Listed(listed) => listed,
         other => return Err(rejection(other)),
     };
-    let (mut all, mut pace) = (Vec::with_capacity(listed.len()), shard.pace());
-    let mut room = MAX_UNREAD;
+    let (mut groups, mut pace) = (Vec::with_capacity(listed.len()), shard.pace());
+    let mut budget = MAX_UNREAD;
     for (at, group) in listed.into_iter().enumerate() {
-        let known = match at < MAX_GROUPS {
+        let summary = match at < MAX_GROUPS {
             true => fetch_progress(shard, caller, &group.group).await.ok(),
             false => None,
         };
-        let mut known = known.unwrap_or_else(|| by_name(group));
-        known.members.clear();
-        room -= add_unread(shard, &mut known, room).await;
-        pace.steps(1 + known.places.len()).await;
-        all.push(known);
+        let mut summary = summary.unwrap_or_else(|| from_listing(group));
+        summary.members.clear();
+        budget -= add_unread(shard, &mut summary, budget).await;
+        pace.steps(1 + summary.places.len()).await;
+        groups.push(summary);
     }
-    Ok((all, room == 0))
+    Ok((groups, budget == 0))
 }
 
 /// Returns one group.
@@ -145,7 +145,7 @@ pub(crate) async fn without_ends(
 /// # Errors
 /// The group does not exist, or another broker is its coordinator.
 #[boxed]
-pub async fn one(
+pub async fn describe(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     group: &str,
@@ -224,7 +224,7 @@ fn assigned(member: &DescribedMember) -> Vec<(String, Vec<u32>)> {
 }
 
 /// Builds an entry from the listing alone, without details.
-fn by_name(listed: ListedGroup) -> GroupSummary {
+fn from_listing(listed: ListedGroup) -> GroupSummary {
     GroupSummary {
         group: listed.group,
         state: listed.state.name().to_owned(),
@@ -267,7 +267,7 @@ async fn fetch_progress(
 ) -> Result<GroupSummary, Rejection> {
     let describe = Request::Describe {
         group: group.to_owned(),
-        only: None,
+        required_type: None,
     };
     let described = match groups::call(shard, caller, describe).await {
         Response::Described(described) if described.state != GroupState::Dead => described,
@@ -293,11 +293,11 @@ async fn fetch_progress(
         other => return Err(rejection(other)),
     };
     let items = offsets.len() + described.members.len();
-    Ok(offload(items, move || reading(described, offsets)).await)
+    Ok(offload(items, move || build_summary(described, offsets)).await)
 }
 
 /// Builds a group's entry, with every partition that has a committed offset or is assigned.
-fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSummary {
+fn build_summary(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSummary {
     let committed: BTreeMap<(String, u32), Offset> = offsets
         .into_iter()
         .filter_map(|it| {
@@ -319,28 +319,31 @@ fn reading(described: DescribedGroup, offsets: Vec<DescribedOffset>) -> GroupSum
     to_summary(described, places)
 }
 
-/// Adds up to `room` partitions without a committed offset to a group that has no assignment to name
+/// Adds up to `budget` partitions without a committed offset to a group that has no assignment to name
 /// them. Returns their number.
-async fn add_unread(shard: &Shard, group: &mut GroupSummary, room: usize) -> usize {
+async fn add_unread(shard: &Shard, group: &mut GroupSummary, budget: usize) -> usize {
     if group.size > 0 {
         return 0;
     }
     let (mut unread, mut pace) = (Vec::new(), shard.pace());
-    for known in group.places.chunk_by(|a, b| a.topic == b.topic) {
-        let topic = &known[0].topic;
+    for topic_partitions in group.places.chunk_by(|a, b| a.topic == b.topic) {
+        let topic = &topic_partitions[0].topic;
         let count = shard
             .metadata()
             .cluster()
-            .topic_named(topic)
+            .topic_by_name(topic)
             .map_or(0, partition_count);
-        let others =
-            (0..count).filter(|at| known.binary_search_by_key(at, |it| it.partition).is_err());
-        let others = others.take(room - unread.len());
+        let others = (0..count).filter(|at| {
+            topic_partitions
+                .binary_search_by_key(at, |it| it.partition)
+                .is_err()
+        });
+        let others = others.take(budget - unread.len());
         pace.for_each(others, |at| {
             unread.push(PartitionProgress::new(topic.clone(), at, None))
         })
         .await;
-        pace.steps(known.len()).await;
+        pace.steps(topic_partitions.len()).await;
     }
     let added = unread.len();
     group.places.append(&mut unread);
@@ -397,7 +400,7 @@ pub(crate) async fn find_ends<'a>(
 /// Returns the partition's log id, if the partition still exists.
 pub(crate) fn log_of(shard: &Shard, partition: &PartitionProgress) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic_named(&partition.topic)?;
+    let topic = cluster.topic_by_name(&partition.topic)?;
     (partition.partition < partition_count(topic)).then_some(LogId {
         topic: topic.id,
         partition: PartitionId(partition.partition),

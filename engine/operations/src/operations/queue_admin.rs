@@ -78,7 +78,7 @@ pub fn overrides(
     caller: &Caller<'_>,
     group: &str,
 ) -> Result<BTreeMap<String, String>, Rejection> {
-    caller.may(Operation::DescribeConfigs, Resource::group(group))?;
+    caller.authorize(Operation::DescribeConfigs, Resource::group(group))?;
     Ok(settings(shard, group).own())
 }
 
@@ -94,8 +94,8 @@ pub async fn reset(
     starts: impl Iterator<Item = (u32, Position)>,
     intent: Intent,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Read, Resource::group(group))?;
-    caller.may(Operation::Read, Resource::topic(topic))?;
+    caller.authorize(Operation::Read, Resource::group(group))?;
+    caller.authorize(Operation::Read, Resource::topic(topic))?;
     let count = topics::describe(shard, caller, topic)?.partitions.len();
     let mut offsets = Vec::new();
     for (partition, position) in starts {
@@ -117,7 +117,7 @@ pub async fn reset(
         };
         offsets.push((topic.to_owned(), partition, start));
     }
-    if intent == Intent::Rehearse {
+    if intent == Intent::ValidateOnly {
         return Ok(());
     }
     share_groups::alter_offsets(shard, caller, group, offsets)

@@ -25,7 +25,7 @@ pub async fn fetch(
     limits: FetchLimits,
     stop: impl Future<Output = ()>,
 ) -> Result<Delivery, Rejection> {
-    caller.may(Operation::Read, Resource::group(session.group()))?;
+    caller.authorize(Operation::Read, Resource::group(session.group()))?;
     let authorize = |log| admit(shard, caller, log);
     let delivery = collect(shard, session, limits, &authorize, pin!(stop)).await;
     restore::start(shard, session.group(), delivery.without_state());
@@ -43,7 +43,7 @@ pub async fn acknowledge(
     session: &ShareSession,
     mut partitions: Vec<(LogId, Vec<Acknowledgement>)>,
 ) -> Result<Vec<Result<(), Rejection>>, Rejection> {
-    caller.may(Operation::Read, Resource::group(session.group()))?;
+    caller.authorize(Operation::Read, Resource::group(session.group()))?;
     let mut results = Vec::with_capacity(partitions.len());
     partitions.retain(|(log, _)| results.push_mut(admit(shard, caller, *log)).is_ok());
     let applied = apply_acknowledgements(shard, session, partitions).await;
@@ -55,5 +55,5 @@ pub async fn acknowledge(
 
 fn admit(shard: &Shard, caller: &Caller<'_>, log: LogId) -> Result<(), Rejection> {
     names::may_use_log(shard, caller, Operation::Read, log)?;
-    shard.metadata().led(log).map(drop)
+    shard.metadata().leading_epoch(log).map(drop)
 }

@@ -9,7 +9,7 @@ use millrace_security::quota::QuotaFilter;
 use millrace_security::rules::Resource;
 use millrace_shard::shard::Shard;
 
-use super::users::allow_access_control;
+use super::users::enable_access_control;
 use super::{Caller, Intent, change};
 
 /// Returns the quotas that match a filter.
@@ -21,12 +21,12 @@ pub fn find(
     caller: &Caller<'_>,
     filter: &QuotaFilter,
 ) -> Result<Vec<(QuotaEntity, Vec<QuotaValue>)>, Rejection> {
-    caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
+    caller.authorize(Operation::DescribeConfigs, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
-    let found = cluster
+    let matches = cluster
         .quotas()
         .filter(|(entity, _)| filter.matches(entity));
-    Ok(found
+    Ok(matches
         .map(|(entity, values)| (entity.clone(), values.to_vec()))
         .collect())
 }
@@ -44,19 +44,19 @@ pub async fn alter(
     changes: Vec<QuotaChange>,
     intent: Intent,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::AlterConfigs, Resource::CLUSTER)?;
+    caller.authorize(Operation::AlterConfigs, Resource::CLUSTER)?;
     let has_quotas = shard.metadata().cluster().feature_level() >= ACCESS_CONTROL;
     if !has_quotas {
         let only_removes = changes.iter().all(|change| change.amount.is_none());
-        if only_removes || intent == Intent::Rehearse {
+        if only_removes || intent == Intent::ValidateOnly {
             return Ok(());
         }
-        allow_access_control(shard).await?;
+        enable_access_control(shard).await?;
     }
     let description = format!("{entity:?}: {changes:?}");
     let request = ClusterRequest::AlterQuotas { entity, changes };
     change(shard, request, intent).await?;
-    if intent == Intent::Make {
+    if intent == Intent::Apply {
         caller.audit_change("quotas changed", Operation::Alter, "quota", description);
     }
     Ok(())

@@ -49,7 +49,7 @@ impl ReadSource {
     /// The partition does not exist, or must be read from another broker.
     pub fn check(self, shard: &Shard, log: LogId) -> Result<(), Rejection> {
         match self {
-            Self::Leader => shard.metadata().led(log).map(drop),
+            Self::Leader => shard.metadata().leading_epoch(log).map(drop),
             Self::InSync => shard.metadata().in_sync(log),
         }
     }

@@ -16,13 +16,13 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_runtime::Sleep;
 use millrace_security::rules::Resource;
-use millrace_shard::partition::{Access, Partition, end_unknown};
+use millrace_shard::partition::{Access, Partition, high_watermark_unknown};
 use millrace_shard::planted::{Planted, is_planted};
-use millrace_shard::shard::{Shard, longest_batch};
+use millrace_shard::shard::{Shard, max_batch_len};
 use millrace_storage::ReadError;
 use serde::{Deserialize, Serialize};
 
-use super::owners::{call_owner, call_owners_unless};
+use super::owners::{call_owner, call_owners_unless_failed};
 use super::readers::Isolation;
 use super::{Caller, as_text, names};
 use crate::log_io::refresh_offsets;
@@ -94,9 +94,9 @@ pub async fn find_offsets_within(
 ) -> Vec<Result<Option<FoundOffset>, Rejection>> {
     let deadline = millrace_runtime::now()
         + timeout.unwrap_or_else(|| shard.tiering().settings().list_offsets_timeout);
-    let queries = allowed(shard, caller, Operation::Describe, queries);
+    let queries = authorize_queries(shard, caller, Operation::Describe, queries);
     let find = move |shard: Rc<Shard>, log, (position, epoch)| async move {
-        let partition = led(&shard, log, epoch).await?;
+        let partition = leader_partition(&shard, log, epoch).await?;
         let found = within_deadline(
             &partition,
             deadline,
@@ -109,7 +109,7 @@ pub async fn find_offsets_within(
             leader_epoch: epoch_at(&partition, offset),
         }))
     };
-    call_owners_unless(shard, queries, find).await
+    call_owners_unless_failed(shard, queries, find).await
 }
 
 /// Like [`locate`], but fails instead of waiting for a stalled disk, because the request may also
@@ -121,13 +121,13 @@ async fn locate_unless_stalled(
     isolation: Isolation,
 ) -> Result<Option<(Offset, Timestamp)>, Rejection> {
     let owned = Rc::clone(partition);
-    let locating = async move { locate(&owned, position, isolation).await };
+    let lookup = async move { locate(&owned, position, isolation).await };
     if !matches!(position, Position::Since(_) | Position::LargestTimestamp) {
-        return locating.await;
+        return lookup.await;
     }
     let found = shard
         .directories()
-        .unless_stalled(partition, locating.boxed_local())
+        .unless_stalled(partition, lookup.boxed_local())
         .await;
     found.unwrap_or_else(|| Err(partition.directory().rejection("does not respond")))
 }
@@ -138,7 +138,7 @@ pub(super) async fn within_deadline<T>(
     deadline: Instant,
     work: impl Future<Output = Result<T, Rejection>>,
 ) -> Result<T, Rejection> {
-    let late = async {
+    let timed_out = async {
         match partition.reads_remotely(partition.log_start()) {
             true => Sleep::until(deadline).await,
             false => std::future::pending().await,
@@ -149,7 +149,7 @@ pub(super) async fn within_deadline<T>(
         );
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    or(work, late).await
+    or(work, timed_out).await
 }
 
 /// For each partition, finds the largest epoch with records that does not exceed the requested one,
@@ -159,17 +159,17 @@ pub(super) async fn within_deadline<T>(
 /// # Errors
 /// The same as [`find_offsets`].
 #[boxed]
-pub async fn find_ends_of_epochs(
+pub async fn find_epoch_end_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     queries: Queries<(LeaderEpoch, Option<LeaderEpoch>)>,
 ) -> Vec<Result<Option<(LeaderEpoch, Offset)>, Rejection>> {
     let queries = match caller.can(Operation::ClusterAction, Resource::CLUSTER) {
         true => queries,
-        false => allowed(shard, caller, Operation::Describe, queries),
+        false => authorize_queries(shard, caller, Operation::Describe, queries),
     };
     let find = |shard: Rc<Shard>, log, (requested, epoch): (LeaderEpoch, _)| async move {
-        let partition = led(&shard, log, epoch).await?;
+        let partition = leader_partition(&shard, log, epoch).await?;
         let current = partition.leader_epoch();
         Ok(match requested.cmp(&current) {
             std::cmp::Ordering::Greater => None,
@@ -180,7 +180,7 @@ pub async fn find_ends_of_epochs(
             std::cmp::Ordering::Less => Some(partition.end_offset_for_client_epoch(requested)),
         })
     };
-    call_owners_unless(shard, queries, find).await
+    call_owners_unless_failed(shard, queries, find).await
 }
 
 /// Deletes the records before an offset, or all committed records. Returns the new log start
@@ -195,7 +195,7 @@ pub async fn delete_before(
     caller: &Caller<'_>,
     queries: Queries<Option<Offset>>,
 ) -> Vec<Result<FoundOffset, Rejection>> {
-    let queries = allowed(shard, caller, Operation::Delete, queries);
+    let queries = authorize_queries(shard, caller, Operation::Delete, queries);
     let queries = queries.into_iter().map(|query| {
         let (log, before) = query?;
         shard.metadata().check_writable(log)?;
@@ -210,11 +210,11 @@ pub async fn delete_before(
             leader_epoch: epoch_at(&partition, log_start),
         })
     };
-    call_owners_unless(shard, queries.collect(), delete).await
+    call_owners_unless_failed(shard, queries.collect(), delete).await
 }
 
 /// Replaces the queries that the caller is not authorized for with errors.
-pub(super) fn allowed<Q>(
+pub(super) fn authorize_queries<Q>(
     shard: &Shard,
     caller: &Caller<'_>,
     operation: Operation,
@@ -234,7 +234,7 @@ pub struct ProduceSettings {
     pub log: LogId,
     pub settings: Rc<TopicSettings>,
     /// Maximum batch size in bytes.
-    pub longest_batch: usize,
+    pub max_batch_len: usize,
 }
 
 /// Checks that the caller may produce to a partition. Works on any shard.
@@ -253,20 +253,20 @@ pub fn admit_producer(
             true => shard.metadata().log_for_producers(log),
             false => log,
         },
-        longest_batch: longest_batch(shard, &settings),
+        max_batch_len: max_batch_len(shard, &settings),
         settings,
     })
 }
 
-/// Checks a batch of `len` bytes against the partition's limit ([`ProduceSettings::longest_batch`]).
+/// Checks a batch of `len` bytes against the partition's limit ([`ProduceSettings::max_batch_len`]).
 ///
 /// # Errors
 /// `MESSAGE_TOO_LARGE` if the batch exceeds the limit.
-pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Rejection> {
-    if len <= longest {
+pub fn check_batch_len(len: usize, max_len: usize) -> Result<(), Rejection> {
+    if len <= max_len {
         return Ok(());
     }
-    let message = format!("the batch has {len} bytes, max.message.bytes allows {longest}");
+    let message = format!("the batch has {len} bytes, max.message.bytes allows {max_len}");
     Err(Rejection::new(ErrorCode::MessageTooLarge, message))
 }
 
@@ -277,8 +277,8 @@ pub fn check_batch_len(len: usize, longest: usize) -> Result<(), Rejection> {
 #[boxed]
 pub async fn new_producer(shard: &Shard, caller: &Caller<'_>) -> Result<ProducerId, Rejection> {
     // Write permission on any topic implies idempotent writes (KIP-679).
-    if !caller.can_with_any(Operation::Write, ResourceType::Topic) {
-        caller.may(Operation::IdempotentWrite, Resource::CLUSTER)?;
+    if !caller.can_access_any(Operation::Write, ResourceType::Topic) {
+        caller.authorize(Operation::IdempotentWrite, Resource::CLUSTER)?;
     }
     shard.producer_id().await
 }
@@ -326,15 +326,15 @@ pub async fn describe(
 }
 
 /// Returns a partition of this shard after checking leadership and the caller's leader epoch.
-async fn led(
+async fn leader_partition(
     shard: &Rc<Shard>,
     log: LogId,
     epoch: Option<LeaderEpoch>,
 ) -> Result<Rc<Partition>, Rejection> {
     let partition = shard.partition(log).await?;
     // The metadata may name this broker as leader before its log is ready.
-    if !is_planted(Planted::EndOfFollowerTold) {
-        partition.check_leads()?;
+    if !is_planted(Planted::FollowerReportsEndOffset) {
+        partition.check_leader()?;
     }
     check_epoch(&partition, epoch)
         .map_err(|code| Rejection::new(code, "the leader epoch is not the current one"))?;
@@ -386,7 +386,7 @@ pub async fn locate(
             .map(|end| at(Offset(end.0 - 1)))),
         Position::EarliestPendingUpload => Ok(tiered_end(partition).map(|end| at(end.max(start)))),
         Position::Latest => {
-            let end = partition.visible_end().ok_or_else(end_unknown)?;
+            let end = partition.visible_end().ok_or_else(high_watermark_unknown)?;
             let end = match isolation {
                 Isolation::Uncommitted => end,
                 Isolation::Committed => log.last_stable_offset(end),
@@ -428,7 +428,7 @@ fn visible(
         Some(found) => Ok(Some(found)),
         None => match partition.visible_end() {
             Some(_) => Ok(None),
-            None => Err(end_unknown()),
+            None => Err(high_watermark_unknown()),
         },
     }
 }

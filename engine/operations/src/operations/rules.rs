@@ -13,13 +13,13 @@ use millrace_security::rules::{Explanation, Resource, Subject};
 use millrace_shard::shard::Shard;
 
 use super::Caller;
-use super::users::allow_access_control;
+use super::users::enable_access_control;
 
 /// The log message for a new ACL.
 const ADDED: &str = "ACL added";
 
 /// How to make a broker enforce ACLs.
-const REMEDY: &str =
+const ENFORCEMENT_HINT: &str =
     "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// The warning for [`overrides_allow_everyone`].
@@ -35,10 +35,10 @@ pub fn find(
     caller: &Caller<'_>,
     filter: &AclFilter,
 ) -> Result<Vec<Arc<Acl>>, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
-    let found = cluster.acls().filter(|acl| filter.matches(acl));
-    Ok(found.map(Arc::clone).collect())
+    let matches = cluster.acls().filter(|acl| filter.matches(acl));
+    Ok(matches.map(Arc::clone).collect())
 }
 
 /// Atomically removes the ACLs that match the filters and adds new ones. Returns the ACLs that each
@@ -48,30 +48,30 @@ pub fn find(
 /// The ACLs would not be enforced, enforcement would end with the removed ones, there are too many
 /// ACLs, or a broker is too old to support them.
 #[boxed]
-pub async fn exchange(
+pub async fn replace(
     shard: &Shard,
     caller: &Caller<'_>,
     remove: Vec<AclFilter>,
     add: Vec<Acl>,
 ) -> Result<Vec<Vec<Acl>>, Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
-    let nothing = vec![Vec::new(); remove.len()];
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
+    let no_matches = vec![Vec::new(); remove.len()];
     if add.is_empty() {
         let has_any = shard.metadata().cluster().feature_level() >= ACCESS_CONTROL;
         if remove.is_empty() || !has_any {
-            return Ok(nothing);
+            return Ok(no_matches);
         }
         check_remaining(shard, &remove)?;
     } else {
         check_authorizer(shard)?;
-        allow_access_control(shard).await?;
+        enable_access_control(shard).await?;
     }
     let was_overridden = overrides_allow_everyone(shard);
     let added: Vec<String> = add.iter().map(format_acl).collect();
     let request = ClusterRequest::AlterAcls { remove, add };
     let removed = match shard.controller().request(request).await? {
         CommandResult::AclsRemoved(removed) => removed,
-        CommandResult::Done => nothing,
+        CommandResult::Done => no_matches,
         _ => {
             let message = "unexpected response from the controller";
             return Err(Rejection::new(ErrorCode::UnknownServerError, message));
@@ -105,7 +105,8 @@ fn check_authorizer(shard: &Shard) -> Result<(), Rejection> {
     if shard.access().setup().accepts_acls() {
         return Ok(());
     }
-    let message = format!("ACLs are not enforced because no authorizer is configured; {REMEDY}");
+    let message =
+        format!("ACLs are not enforced because no authorizer is configured; {ENFORCEMENT_HINT}");
     Err(Rejection::new(ErrorCode::SecurityDisabled, message))
 }
 
@@ -114,7 +115,7 @@ fn check_remaining(shard: &Shard, remove: &[AclFilter]) -> Result<(), Rejection>
     let is_removed = |acl: &Arc<Acl>| remove.iter().any(|filter| filter.matches(acl));
     if shard.access().setup().needs_an_acl() && shard.metadata().cluster().acls().all(is_removed) {
         let message = format!(
-            "removing the last ACL gives all admitted clients full access, because no authorizer is configured; {REMEDY}"
+            "removing the last ACL gives all admitted clients full access, because no authorizer is configured; {ENFORCEMENT_HINT}"
         );
         return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
@@ -131,12 +132,12 @@ pub fn explain(
     caller: &Caller<'_>,
     subject: Subject<'_>,
     operation: Operation,
-    with: Resource<'_>,
+    resource: Resource<'_>,
 ) -> Result<Explanation, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let rules = shard.access().rules_of(&cluster, &shard.config());
-    Ok(rules.explain(subject, operation, with))
+    Ok(rules.explain(subject, operation, resource))
 }
 
 /// Formats an ACL for the log.

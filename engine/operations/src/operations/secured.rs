@@ -15,7 +15,7 @@ use millrace_shard::shard::Shard;
 use super::logins::Logins;
 
 /// Returns what the broker still needs before it serves clients, or `None` if it is secured.
-pub fn awaited_security(shard: &Shard) -> Option<&'static str> {
+pub fn missing_security(shard: &Shard) -> Option<&'static str> {
     let logins = shard.service::<Logins>();
     if logins.is_secured.get() {
         return None;
@@ -26,7 +26,7 @@ pub fn awaited_security(shard: &Shard) -> Option<&'static str> {
     } else if setup.has_bootstrap_user && !setup.has_users {
         // The user's ACLs are stored before the user.
         Some("the user of bootstrap.user.file has not been created yet")
-    } else if setup.has_issuer && !logins.take_tokens() {
+    } else if setup.has_issuer && !logins.accepts_tokens() {
         Some("the keys at sasl.oauthbearer.jwks.endpoint.url have not been loaded yet")
     } else {
         logins.is_secured.set(true);
@@ -36,12 +36,12 @@ pub fn awaited_security(shard: &Shard) -> Option<&'static str> {
 
 /// Returns whether the broker may serve clients.
 pub fn is_secured(shard: &Shard) -> bool {
-    awaited_security(shard).is_none()
+    missing_security(shard).is_none()
 }
 
 /// Resolves once the broker may serve clients.
 #[boxed]
-pub async fn until_secured(shard: &Rc<Shard>) {
+pub async fn wait_until_secured(shard: &Rc<Shard>) {
     shard.joined().wait().await;
     loop {
         let keys = shard.service::<Logins>().keys_changed();

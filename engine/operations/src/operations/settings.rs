@@ -64,7 +64,7 @@ impl<'a> Resource<'a> {
         let cluster = self.shard.metadata().cluster();
         let settings: &[Override] = match &self.subject {
             Subject::Topic(name) => {
-                let topic = cluster.topic_named(name);
+                let topic = cluster.topic_by_name(name);
                 topic.map_or(&[], |topic| &topic.overrides)
             }
             Subject::Named(owner) => cluster.named_configs(owner),
@@ -81,7 +81,7 @@ impl<'a> Resource<'a> {
         match &self.subject {
             Subject::Topic(name) => {
                 let cluster = self.shard.metadata().cluster();
-                let settings = match cluster.topic_named(name) {
+                let settings = match cluster.topic_by_name(name) {
                     Some(topic) => topic_settings_of(self.shard, topic),
                     None => (*self.shard.metadata().defaults()).clone(),
                 };
@@ -108,16 +108,16 @@ impl<'a> Resource<'a> {
 
     /// Returns whether a setting is a list that supports append and subtract.
     pub fn is_list(&self, name: &str) -> bool {
-        self.known(name)
+        self.find_setting(name)
             .is_some_and(|setting| setting.row.kind == Kind::List)
     }
 
     /// Returns whether this kind of resource has such a setting.
-    pub fn knows(&self, name: &str) -> bool {
-        self.known(name).is_some()
+    pub fn has_setting(&self, name: &str) -> bool {
+        self.find_setting(name).is_some()
     }
 
-    fn known(&self, name: &str) -> Option<Setting> {
+    fn find_setting(&self, name: &str) -> Option<Setting> {
         match &self.subject {
             Subject::Topic(_) => catalogue::topic(name),
             Subject::Named(owner) => match owner.kind {
@@ -141,7 +141,7 @@ impl<'a> Resource<'a> {
         mut changes: Vec<Change>,
         intent: Intent,
     ) -> Result<(), Rejection> {
-        caller.may(Operation::AlterConfigs, self.subject.resource())?;
+        caller.authorize(Operation::AlterConfigs, self.subject.resource())?;
         let names: Vec<&str> = changes.iter().map(|(name, _)| name.as_str()).collect();
         let names = names.join(", ");
         let request = match &self.subject {
@@ -163,17 +163,17 @@ impl<'a> Resource<'a> {
                 if changes.is_empty() {
                     return Ok(());
                 }
-                self.allow_named(intent).await?;
+                self.enable_named_settings(intent).await?;
                 let owner = owner.clone();
                 ClusterRequest::AlterNamedConfigs { owner, changes }
             }
         };
         change(self.shard, request, intent).await?;
-        if intent == Intent::Make && names.contains(CORDONED_LOG_DIRS) {
+        if intent == Intent::Apply && names.contains(CORDONED_LOG_DIRS) {
             // The next assignment must see the change. A failed report is retried in the background.
             let _ = self.shard.report_cordons().await;
         }
-        if intent == Intent::Make && !names.is_empty() {
+        if intent == Intent::Apply && !names.is_empty() {
             let subject = &self.subject;
             caller.audit_change(
                 "settings changed",
@@ -188,7 +188,7 @@ impl<'a> Resource<'a> {
     /// Rejects a reset of an unknown setting, which is probably a typo.
     fn check_resets(&self, changes: &[Change]) -> Result<(), Rejection> {
         let mut resets = changes.iter().filter(|(_, value)| value.is_none());
-        match resets.find(|(name, _)| !self.knows(name)) {
+        match resets.find(|(name, _)| !self.has_setting(name)) {
             None => Ok(()),
             Some((name, _)) => {
                 let message = format!("unknown topic setting `{name}`");
@@ -208,10 +208,10 @@ impl<'a> Resource<'a> {
             NamedKind::Broker | NamedKind::ClientMetrics => ErrorCode::InvalidRequest,
             NamedKind::Group => ErrorCode::InvalidConfig,
         };
-        let own = self.own();
+        let overrides = self.own();
         let changes = changes.into_iter();
         let validated = changes.map(|(name, value)| {
-            let Some(setting) = self.known(&name) else {
+            let Some(setting) = self.find_setting(&name) else {
                 return Err(Rejection::new(
                     code,
                     format!("there is no setting `{name}`"),
@@ -230,15 +230,15 @@ impl<'a> Resource<'a> {
         });
         let validated: Vec<Change> = validated.collect::<Result<_, _>>()?;
         if owner.kind == NamedKind::Group {
-            let mut all = own;
+            let mut merged = overrides;
             for (name, value) in &validated {
                 match value {
-                    Some(value) => all.insert(name.clone(), value.clone()),
-                    None => all.remove(name),
+                    Some(value) => merged.insert(name.clone(), value.clone()),
+                    None => merged.remove(name),
                 };
             }
-            self.check_group(&validated, &all)?;
-            super::share_settings::check(self.shard, caller, &validated, &all)?;
+            self.check_group(&validated, &merged)?;
+            super::share_settings::check(self.shard, caller, &validated, &merged)?;
         }
         Ok(validated)
     }
@@ -248,22 +248,22 @@ impl<'a> Resource<'a> {
     fn check_group(
         &self,
         changes: &[Change],
-        own: &BTreeMap<String, String>,
+        overrides: &BTreeMap<String, String>,
     ) -> Result<(), Rejection> {
         let layers = Layers::of(self.shard);
         let broker = |name: &str| -> Option<u64> { layers.chain(name).first()?.value.parse().ok() };
         let reject = |message| Err(Rejection::new(ErrorCode::InvalidConfig, message));
         for (name, set) in changes {
             let set: Option<u64> = set.as_ref().and_then(|value| value.parse().ok());
-            let (Some((kind, what)), Some(set)) = (name.split_once('.'), set) else {
+            let (Some((kind, suffix)), Some(set)) = (name.split_once('.'), set) else {
                 continue;
             };
-            let usual = broker(&format!("group.{kind}.{what}"));
-            let what = what.trim_start_matches("num.");
-            let [min, max] = ["min", "max"].map(|end| format!("group.{kind}.{end}.{what}"));
+            let broker_value = broker(&format!("group.{kind}.{suffix}"));
+            let suffix = suffix.trim_start_matches("num.");
+            let [min, max] = ["min", "max"].map(|end| format!("group.{kind}.{end}.{suffix}"));
             // The broker's default may be outside its own limits, so widen them to include it.
-            let from = broker(&min).map(|from| from.min(usual.unwrap_or(from)));
-            let to = broker(&max).map(|to| to.max(usual.unwrap_or(to)));
+            let from = broker(&min).map(|from| from.min(broker_value.unwrap_or(from)));
+            let to = broker(&max).map(|to| to.max(broker_value.unwrap_or(to)));
             if let Some(from) = from.filter(|from| set < *from) {
                 return reject(format!("{name}={set}: must be at least {from} ({min})"));
             }
@@ -272,10 +272,10 @@ impl<'a> Resource<'a> {
             }
         }
         for kind in ["consumer", "share", "streams"] {
-            let time = |what: &str| {
-                let set = own.get(&format!("{kind}.{what}"));
+            let time = |suffix: &str| {
+                let set = overrides.get(&format!("{kind}.{suffix}"));
                 let set: Option<u64> = set.and_then(|value| value.parse().ok());
-                set.or_else(|| broker(&format!("group.{kind}.{what}")))
+                set.or_else(|| broker(&format!("group.{kind}.{suffix}")))
             };
             let times = (time("session.timeout.ms"), time("heartbeat.interval.ms"));
             let is_changed = changes.iter().any(|(name, _)| name.starts_with(kind));
@@ -293,12 +293,12 @@ impl<'a> Resource<'a> {
 
     /// Raises the feature level for named settings if needed. This is automatic only for a single
     /// broker, where no older broker can be affected.
-    async fn allow_named(&self, intent: Intent) -> Result<(), Rejection> {
+    async fn enable_named_settings(&self, intent: Intent) -> Result<(), Rejection> {
         let is_needed = {
             let cluster = self.shard.metadata().cluster();
             cluster.feature_level() < NAMED_SETTINGS && cluster.brokers().len() == 1
         };
-        if !is_needed || intent == Intent::Rehearse {
+        if !is_needed || intent == Intent::ValidateOnly {
             return Ok(());
         }
         let level = NAMED_SETTINGS;
@@ -338,7 +338,9 @@ fn validate_value(setting: Setting, owner: &NamedOwner, value: &str) -> Result<S
             catalogue::Change::PerBroker if is_of_all => {
                 return Err("it can only be set per broker, not for all brokers".to_owned());
             }
-            catalogue::Change::Everywhere if !is_of_all && OF_THE_CLUSTER.contains(&row.name) => {
+            catalogue::Change::ClusterWide
+                if !is_of_all && CLUSTER_SETTINGS.contains(&row.name) =>
+            {
                 return Err(
                     "it affects leader election, so it must be set for all brokers, not for one"
                         .to_owned(),
@@ -351,7 +353,7 @@ fn validate_value(setting: Setting, owner: &NamedOwner, value: &str) -> Result<S
 }
 
 /// Settings that the metadata state machine itself uses.
-const OF_THE_CLUSTER: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+const CLUSTER_SETTINGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
 
 #[cfg(test)]
 mod tests {
@@ -366,26 +368,27 @@ mod tests {
 
     #[test]
     fn dynamic_settings_can_be_set_at_run_time() {
-        let (all, one) = (NamedOwner::all_brokers(), NamedOwner::broker(BrokerId(7)));
+        let (all_brokers, one_broker) =
+            (NamedOwner::all_brokers(), NamedOwner::broker(BrokerId(7)));
         for (owner, name, value, stored) in [
-            (&one, "log.retention.ms", "7 days", "604800000"),
-            (&all, "num.io.threads", " 16 ", "16"),
-            (&all, "min.insync.replicas", "2", "2"),
+            (&one_broker, "log.retention.ms", "7 days", "604800000"),
+            (&all_brokers, "num.io.threads", " 16 ", "16"),
+            (&all_brokers, "min.insync.replicas", "2", "2"),
         ] {
             assert_eq!(validated(owner, name, value).as_deref(), Ok(stored));
         }
         for (owner, name, value) in [
-            (&one, "node.id", "5"),
-            (&one, "log.retention.hours", "5"),
-            (&one, "listeners", "PLAINTEXT://:9093"),
-            (&one, "min.insync.replicas", "2"),
-            (&all, "cordoned.log.dirs", "/a"),
-            (&one, "ssl.keystore.password", "secret"),
-            (&one, "ssl.client.auth", "required"),
-            (&one, "sasl.enabled.mechanisms", "PLAIN"),
-            (&all, "max.connections.per.ip", "10"),
-            (&all, "log.retention.ms", "many"),
-            (&all, "num.io.threads", "0"),
+            (&one_broker, "node.id", "5"),
+            (&one_broker, "log.retention.hours", "5"),
+            (&one_broker, "listeners", "PLAINTEXT://:9093"),
+            (&one_broker, "min.insync.replicas", "2"),
+            (&all_brokers, "cordoned.log.dirs", "/a"),
+            (&one_broker, "ssl.keystore.password", "secret"),
+            (&one_broker, "ssl.client.auth", "required"),
+            (&one_broker, "sasl.enabled.mechanisms", "PLAIN"),
+            (&all_brokers, "max.connections.per.ip", "10"),
+            (&all_brokers, "log.retention.ms", "many"),
+            (&all_brokers, "num.io.threads", "0"),
         ] {
             assert!(validated(owner, name, value).is_err(), "{name}={value}");
         }

@@ -16,7 +16,7 @@ use crate::coordinator::groups::share::peer::{
     MAX_MESSAGES, PeerRequest, by_leader, call_coordinator, call_leader,
 };
 use crate::operations::Caller;
-use crate::operations::names::{TopicRef, find, find_for};
+use crate::operations::names::{TopicRef, find, find_authorized};
 use crate::queues::Statistics;
 
 /// A group's progress in one partition.
@@ -42,16 +42,16 @@ pub async fn offsets(
     group: &str,
     topics: Option<Vec<(String, Vec<u32>)>>,
 ) -> Result<Vec<ShareOffset>, Rejection> {
-    caller.may(Operation::Describe, Resource::group(group))?;
-    let known = match partitions(shard, group).await {
+    caller.authorize(Operation::Describe, Resource::group(group))?;
+    let group_partitions = match partitions(shard, group).await {
         Err(rejection) if rejection.code == ErrorCode::GroupIdNotFound => BTreeSet::new(),
-        known => known?,
+        group_partitions => group_partitions?,
     };
-    let topics = topics.unwrap_or_else(|| visible(shard, caller, &known));
+    let topics = topics.unwrap_or_else(|| visible(shard, caller, &group_partitions));
     let (mut offsets, mut requested, mut pace) = (Vec::new(), Vec::new(), shard.pace());
     for (name, partitions) in topics {
         pace.step().await;
-        let allowed = caller.may(Operation::Describe, Resource::topic(&name));
+        let allowed = caller.authorize(Operation::Describe, Resource::topic(&name));
         let topic = find(shard, TopicRef::Name(&name))
             .ok()
             .filter(|_| allowed.is_ok());
@@ -61,7 +61,7 @@ pub async fn offsets(
                 .as_ref()
                 .and_then(|it| it.partition(partition.cast_signed()).ok());
             requested.extend(
-                log.filter(|log| known.contains(log))
+                log.filter(|log| group_partitions.contains(log))
                     .map(|log| (offsets.len(), log)),
             );
             offsets.push(ShareOffset {
@@ -97,11 +97,11 @@ pub async fn alter_offsets(
     group: &str,
     offsets: Vec<(String, u32, StartOffset)>,
 ) -> Result<Vec<Result<(), Rejection>>, Rejection> {
-    caller.may(Operation::Read, Resource::group(group))?;
+    caller.authorize(Operation::Read, Resource::group(group))?;
     let (mut starts, mut results, mut pace) = (BTreeMap::new(), Vec::new(), shard.pace());
     for (name, partition, start) in offsets {
         pace.step().await;
-        let topic = find_for(shard, caller, Operation::Read, TopicRef::Name(&name));
+        let topic = find_authorized(shard, caller, Operation::Read, TopicRef::Name(&name));
         let log = topic.and_then(|topic| topic.partition(partition.cast_signed()));
         results.push(log.map(|log| {
             starts.insert(log, start);
@@ -129,11 +129,11 @@ pub async fn delete_offsets(
     group: &str,
     topics: Vec<String>,
 ) -> Result<Vec<Result<(), Rejection>>, Rejection> {
-    caller.may(Operation::Delete, Resource::group(group))?;
+    caller.authorize(Operation::Delete, Resource::group(group))?;
     let (mut ids, mut results, mut pace) = (BTreeSet::new(), Vec::new(), shard.pace());
     for name in topics {
         pace.step().await;
-        let topic = find_for(shard, caller, Operation::Read, TopicRef::Name(&name));
+        let topic = find_authorized(shard, caller, Operation::Read, TopicRef::Name(&name));
         results.push(topic.map(|topic| {
             ids.insert(topic.id);
         }));

@@ -16,15 +16,15 @@ use super::settings::Change;
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
-/// Checks `changes`, after which the group has the overrides `own`.
+/// Checks `changes`, after which the group has the overrides `overrides`.
 pub(super) fn check(
     shard: &Shard,
     caller: &Caller<'_>,
     changes: &[Change],
-    own: &BTreeMap<String, String>,
+    overrides: &BTreeMap<String, String>,
 ) -> Result<(), Rejection> {
     let is_changed = |prefix| changes.iter().any(|(name, _)| name.starts_with(prefix));
-    if let Some(value) = own.get(OFFSET_RESET)
+    if let Some(value) = overrides.get(OFFSET_RESET)
         && is_changed(OFFSET_RESET)
         && OffsetReset::parse(value).is_none()
     {
@@ -32,8 +32,8 @@ pub(super) fn check(
             "{OFFSET_RESET}={value}: must be latest, earliest, or a duration such as by_duration:PT1H"
         ));
     }
-    let own = own.iter().map(|(name, value)| (&**name, &**value));
-    let settings = shard.config().share_settings().with(own);
+    let overrides = overrides.iter().map(|(name, value)| (&**name, &**value));
+    let settings = shard.config().share_settings().with(overrides);
     let (first, max) = (settings.retry_backoff_ms, settings.retry_backoff_max_ms);
     if first > max && is_changed("share.retry.") {
         return invalid(format!(
@@ -71,8 +71,8 @@ fn check_dead_letter_topic(
     if !name.starts_with(prefix) {
         return reject(&format!("must start with `{prefix}` ({PREFIX})"));
     }
-    caller.may(Operation::Write, Resource::topic(name))?;
-    match shard.metadata().cluster().topic_named(name) {
+    caller.authorize(Operation::Write, Resource::topic(name))?;
+    match shard.metadata().cluster().topic_by_name(name) {
         Some(topic) if topic.is_read_only() => reject("the topic must not be read-only"),
         Some(topic) if topic_settings_of(shard, topic).cleanup_policy.compacts() => {
             reject("the topic must not be compacted, because compaction removes dead letters")
@@ -80,7 +80,7 @@ fn check_dead_letter_topic(
         Some(topic) if topic_settings_of(shard, topic).dead_letter_group_enable => Ok(()),
         Some(_) => reject("set errors.deadletterqueue.group.enable=true on the topic first"),
         None if settings.dead_letter_auto_create => {
-            caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
+            caller.authorize_resource_or_cluster(Operation::Create, Resource::topic(name))
         }
         None => reject("create the topic first, with errors.deadletterqueue.group.enable=true"),
     }

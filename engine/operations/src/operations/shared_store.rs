@@ -48,7 +48,7 @@ impl TypedRequest for StoreIdRequest {
 /// Fails if this broker's store is rejected, or an active broker has another one or none. Brokers
 /// that do not respond in time are skipped.
 pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
-    let own = shard.tiering().store_id().await?.to_string();
+    let local_id = shard.tiering().store_id().await?.to_string();
     let others: Vec<_> = {
         let cluster = shard.metadata().cluster();
         let brokers = cluster.brokers().map(|it| it.id);
@@ -56,10 +56,10 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), StoreError> {
             .filter(|id| *id != shard.broker() && cluster.is_active(*id))
             .collect()
     };
-    let own = &own;
+    let local_id = &local_id;
     let queries = others.into_iter().map(|broker| async move {
         let response = call_remote(shard, broker, StoreIdRequest).await;
-        matches!(response, Ok(Text(id)) if id != *own).then_some(broker)
+        matches!(response, Ok(Text(id)) if id != *local_id).then_some(broker)
     });
     match join::all(queries, MAX_CONCURRENCY)
         .await

@@ -39,15 +39,15 @@ pub(super) async fn describe(
     may_describe: &dyn Fn(&str) -> bool,
 ) -> Result<StorageDocument, Rejection> {
     let mut parts = shard.on_all(of_shard).await.into_iter();
-    let mut all = parts.next().expect("a broker has a shard")?;
+    let mut merged = parts.next().expect("a broker has a shard")?;
     for part in parts {
-        merge(&mut all, part?);
+        merge(&mut merged, part?);
     }
-    let stalled = all.backlogs.first().filter(|it| it.stalled);
-    all.tiering.stall_cause = stalled.map(|it| it.cause.clone());
-    all.backlogs.retain(|it| may_describe(&it.topic));
-    all.moves.retain(|it| may_describe(&it.topic));
-    Ok(all)
+    let stalled = merged.backlogs.first().filter(|it| it.stalled);
+    merged.tiering.stall_cause = stalled.map(|it| it.cause.clone());
+    merged.backlogs.retain(|it| may_describe(&it.topic));
+    merged.moves.retain(|it| may_describe(&it.topic));
+    Ok(merged)
 }
 
 /// The part of shard 0 includes the broker-wide state.
@@ -151,10 +151,10 @@ fn backlog(shard: &Shard, partition: &Partition, status: &TierStatus) -> Option<
         .map(|since| clock::timestamp().0.saturating_sub(since.0));
     let age_ms = u64::try_from(age_ms.unwrap_or(0)).unwrap_or(0);
     let settings = shard.tiering().settings();
-    let usual = settings.upload_interval + settings.commit_interval + OVERDUE_AFTER;
+    let max_delay = settings.upload_interval + settings.commit_interval + OVERDUE_AFTER;
     let lag_ms = partition.log().settings().copy_lag_limit_ms();
     let is_overdue =
-        lag_ms.is_some_and(|lag| Duration::from_millis(age_ms.saturating_sub(lag)) > usual);
+        lag_ms.is_some_and(|lag| Duration::from_millis(age_ms.saturating_sub(lag)) > max_delay);
     let stalled = match &status.cause {
         Some(BacklogCause::Store(_) | BacklogCause::Stopped(_) | BacklogCause::Log(_)) => true,
         Some(BacklogCause::CopyDisabled) => return None,
@@ -204,26 +204,26 @@ fn add_reads(part: &mut StorageDocument, shard: &Shard) {
     totals.read_failure = failures.into_iter().next().map(|it| it.message);
 }
 
-fn merge(all: &mut StorageDocument, part: StorageDocument) {
-    for (sum, one) in all.directories.iter_mut().zip(part.directories) {
-        sum.replicas += one.replicas;
-        sum.log_bytes += one.log_bytes;
+fn merge(merged: &mut StorageDocument, part: StorageDocument) {
+    for (sum, directory) in merged.directories.iter_mut().zip(part.directories) {
+        sum.replicas += directory.replicas;
+        sum.log_bytes += directory.log_bytes;
     }
-    let (sum, one) = (&mut all.tiering, part.tiering);
-    sum.remote_bytes += one.remote_bytes;
-    sum.backlog_bytes += one.backlog_bytes;
-    sum.backlog_age_ms = sum.backlog_age_ms.max(one.backlog_age_ms);
-    sum.stalled_partitions += one.stalled_partitions;
-    sum.refusing_partitions += one.refusing_partitions;
-    sum.unreadable_partitions += one.unreadable_partitions;
-    sum.read_failure = sum.read_failure.take().or(one.read_failure);
-    sum.cache_bytes += one.cache_bytes;
-    sum.cache_hits += one.cache_hits;
-    sum.cache_misses += one.cache_misses;
-    all.moving += part.moving;
-    all.moves.extend(part.moves);
-    all.backlogs.extend(part.backlogs);
-    truncate(all);
+    let (sum, directory) = (&mut merged.tiering, part.tiering);
+    sum.remote_bytes += directory.remote_bytes;
+    sum.backlog_bytes += directory.backlog_bytes;
+    sum.backlog_age_ms = sum.backlog_age_ms.max(directory.backlog_age_ms);
+    sum.stalled_partitions += directory.stalled_partitions;
+    sum.refusing_partitions += directory.refusing_partitions;
+    sum.unreadable_partitions += directory.unreadable_partitions;
+    sum.read_failure = sum.read_failure.take().or(directory.read_failure);
+    sum.cache_bytes += directory.cache_bytes;
+    sum.cache_hits += directory.cache_hits;
+    sum.cache_misses += directory.cache_misses;
+    merged.moving += part.moving;
+    merged.moves.extend(part.moves);
+    merged.backlogs.extend(part.backlogs);
+    truncate(merged);
 }
 
 fn truncate(document: &mut StorageDocument) {

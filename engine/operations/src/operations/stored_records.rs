@@ -12,7 +12,7 @@ use millrace_shard::partition::Access;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::browse::{UNPACKED_LIMIT, reject, unreadable};
+use super::browse::{MAX_DECOMPRESSED_BYTES, reject, unreadable};
 use super::owners::call_owner;
 use super::readers::ReadSource;
 use crate::log_io::refresh_offsets;
@@ -182,7 +182,7 @@ fn fill(
         if batch.header().attributes.is_control() {
             continue;
         }
-        for record in batch.records(&mut scratch, UNPACKED_LIMIT)? {
+        for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES)? {
             let record = record?;
             if len >= PAGE_LEN {
                 return Ok(StoredPage {

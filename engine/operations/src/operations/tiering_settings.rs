@@ -31,7 +31,7 @@ pub(crate) fn check<'a>(
     }
     let cluster = shard.metadata().cluster();
     let before = cluster
-        .topic_named(topic)
+        .topic_by_name(topic)
         .map(|it| topic_settings_of(shard, it));
     let before = before.unwrap_or_default();
     if before.tiers() && !after.tiers() && !after.remote_log_delete_on_disable {
@@ -47,19 +47,19 @@ pub(crate) fn check<'a>(
              remote.storage.enable=false,remote.log.delete.on.disable=true{warning}"
         )));
     }
-    let activates = requests
+    let should_activate = requests
         && match blocker(shard, topic, after) {
             None => true,
             // Tools that apply all of a topic's settings repeat a value from an earlier release.
             Some(_) if before.remote_storage_requested => false,
             Some(reason) => return Err(invalid(format!("{TIERING_ENABLE}=true: {reason}"))),
         };
-    let checked = match activates {
+    let checked = match should_activate {
         true => after.clone().with_tiering().check_tiering(),
         false => after.check_tiering(),
     };
     checked.map_err(|error| invalid(error.to_string()))?;
-    Ok(activates.then(|| (TIERING_ACTIVATED.to_owned(), "true".to_owned())))
+    Ok(should_activate.then(|| (TIERING_ACTIVATED.to_owned(), "true".to_owned())))
 }
 
 /// Checks the owner of the store and raises the feature level, for a request that enables tiered storage.
@@ -69,11 +69,13 @@ pub(super) async fn raise_level(
     intent: Intent,
 ) -> Result<(), Rejection> {
     reject_foreign_store(shard).await?;
-    if intent == Intent::Rehearse || shard.metadata().cluster().feature_level() >= TIERED_STORAGE {
+    if intent == Intent::ValidateOnly
+        || shard.metadata().cluster().feature_level() >= TIERED_STORAGE
+    {
         return Ok(());
     }
     // An invalid request must not raise the level, which prevents downgrades.
-    change(shard, request.clone(), Intent::Rehearse).await?;
+    change(shard, request.clone(), Intent::ValidateOnly).await?;
     shard.require_feature_level(TIERED_STORAGE).await
 }
 
@@ -81,11 +83,11 @@ pub(super) async fn raise_level(
 /// accepted, and its owner is checked before uploads.
 async fn reject_foreign_store(shard: &Shard) -> Result<(), Rejection> {
     const TIMEOUT: Duration = Duration::from_secs(2);
-    let late = async {
+    let timed_out = async {
         sleep(TIMEOUT).await;
         Ok(())
     };
-    match or(Box::pin(shared_store::check(shard)), late).await {
+    match or(Box::pin(shared_store::check(shard)), timed_out).await {
         Err(StoreError::Rejected(reason)) => {
             Err(invalid(format!("{TIERING_ENABLE}=true: {reason}")))
         }

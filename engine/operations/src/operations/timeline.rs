@@ -28,14 +28,17 @@ const MAX_CONCURRENT_REMOTE: usize = 16;
 /// Returns the first offset at or after each timestamp, for every partition that this broker can
 /// read for the caller.
 #[boxed]
-pub async fn of(
+pub async fn find_offsets(
     shard: &Rc<Shard>,
     caller: &Caller<'_>,
     logs: Vec<LogId>,
     times: Vec<Timestamp>,
 ) -> Vec<Vec<u64>> {
-    let apart = times.iter().zip(times.iter().skip(1));
-    let apart = apart.map(|(one, next)| next.0 - one.0).min().unwrap_or(0);
+    let spacing = times.iter().zip(times.iter().skip(1));
+    let spacing = spacing
+        .map(|(previous, next)| next.0 - previous.0)
+        .min()
+        .unwrap_or(0);
     let may_read = |log: &LogId| names::may_use(shard, caller, Operation::Read, log.topic).is_ok();
     let logs = logs.into_iter().filter(may_read);
     let queries = logs.map(|log| (log, times.clone())).collect();
@@ -43,23 +46,23 @@ pub async fn of(
         let partition = ReadSource::InSync.replica(&shard, log).await?;
         let finding = async move {
             let deadline = millrace_runtime::now() + REMOTE_WAIT;
-            let mut found = within_deadline(
+            let mut offsets = within_deadline(
                 &partition,
                 deadline,
-                Box::pin(remote_offsets(&partition, &times, apart)),
+                Box::pin(remote_offsets(&partition, &times, spacing)),
             )
             .await?;
-            let mut from = Offset(found.last().copied().unwrap_or(0));
-            for &time in &times[found.len()..] {
-                from = offset_at(&partition, time, apart, from).await;
-                found.push(from.0);
+            let mut from = Offset(offsets.last().copied().unwrap_or(0));
+            for &time in &times[offsets.len()..] {
+                from = offset_at(&partition, time, spacing, from).await;
+                offsets.push(from.0);
             }
-            Ok(found)
+            Ok(offsets)
         };
         shard.spawn_catch_up(finding).await
     };
-    let found = call_owners(shard, queries, find).await;
-    found.into_iter().flatten().collect()
+    let offsets = call_owners(shard, queries, find).await;
+    offsets.into_iter().flatten().collect()
 }
 
 /// Returns the offsets of the leading `times`, up to the end of the first local block, if the
@@ -67,7 +70,7 @@ pub async fn of(
 async fn remote_offsets(
     partition: &Partition,
     times: &[Timestamp],
-    apart: i64,
+    spacing: i64,
 ) -> Result<Vec<u64>, Rejection> {
     refresh_offsets(partition).await?;
     if !partition.is_remote(partition.log_start()) {
@@ -82,23 +85,23 @@ async fn remote_offsets(
     let remote = times
         .iter()
         .take_while(|time| first_local.is_none_or(|it| **time <= it.max_timestamp));
-    let lookups = remote.map(|time| partition.find_timestamp_within(*time, apart / 2));
+    let lookups = remote.map(|time| partition.find_timestamp_within(*time, spacing / 2));
     let (mut offsets, mut from) = (Vec::new(), Offset::ZERO);
-    for found in join::all(lookups, MAX_CONCURRENT_REMOTE).await {
-        let (found, end) = (
-            found.map_err(|error| reject(partition, &error))?,
+    for result in join::all(lookups, MAX_CONCURRENT_REMOTE).await {
+        let (result, end) = (
+            result.map_err(|error| reject(partition, &error))?,
             partition.readable_end(),
         );
-        from = from.max(found.map_or(end, |(offset, _)| offset.min(end)));
+        from = from.max(result.map_or(end, |(offset, _)| offset.min(end)));
         offsets.push(from.0);
     }
     Ok(offsets)
 }
 
 /// Finds the first offset at or after `time`, not below `from`, by binary search over the index.
-/// The final block is read only if it spans more than half the interval (`apart`) between
+/// The final block is read only if it spans more than half the interval (`spacing`) between
 /// timestamps.
-async fn offset_at(partition: &Partition, time: Timestamp, apart: i64, from: Offset) -> Offset {
+async fn offset_at(partition: &Partition, time: Timestamp, spacing: i64, from: Offset) -> Offset {
     let log = partition.log();
     let end = Isolation::Uncommitted.end(partition);
     let mut low = from.max(partition.local_start());
@@ -114,13 +117,13 @@ async fn offset_at(partition: &Partition, time: Timestamp, apart: i64, from: Off
             true => low = middle.plus(1),
             false if block.base <= low => {
                 let before = log.block_before(block.base).await.ok().flatten();
-                let is_fine = before.is_some_and(|before| {
-                    block.max_timestamp.0 - before.max_timestamp.0 < apart / 2
+                let is_precise = before.is_some_and(|before| {
+                    block.max_timestamp.0 - before.max_timestamp.0 < spacing / 2
                 });
-                return match is_fine {
+                return match is_precise {
                     true => low,
                     false => match log.find_timestamp(time).await {
-                        Ok(Some((found, _))) => found.clamp(from, end.max(from)),
+                        Ok(Some((offset, _))) => offset.clamp(from, end.max(from)),
                         _ => end,
                     },
                 };

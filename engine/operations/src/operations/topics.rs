@@ -23,10 +23,10 @@ pub struct NewTopic {
 
 impl NewTopic {
     /// Returns a topic with the broker's defaults.
-    pub fn named(name: String) -> Self {
+    pub fn with_defaults(name: String) -> Self {
         Self {
             name,
-            placement: Placement::Counted {
+            placement: Placement::Automatic {
                 partitions: None,
                 replication: None,
             },
@@ -39,9 +39,9 @@ impl NewTopic {
 #[derive(Clone, Debug)]
 pub enum Placement {
     /// An explicit assignment: the replicas of each partition, preferred leader first.
-    Chosen(Vec<Vec<BrokerId>>),
+    Explicit(Vec<Vec<BrokerId>>),
     /// A partition count and replication factor. `None` selects the broker's default.
-    Counted {
+    Automatic {
         partitions: Option<u32>,
         replication: Option<usize>,
     },
@@ -63,7 +63,7 @@ pub struct CreatedTopic {
 /// # Errors
 /// The caller is not authorized.
 pub fn may_create(caller: &Caller<'_>, name: &str) -> Result<(), Rejection> {
-    caller.may_or_with_cluster(Operation::Create, Resource::topic(name))
+    caller.authorize_resource_or_cluster(Operation::Create, Resource::topic(name))
 }
 
 /// Creates a topic.
@@ -83,18 +83,18 @@ pub async fn create(
     let settings = TopicSettings::resolve(&shard.metadata().defaults(), &topic.settings);
     let settings = settings.map_err(|error| {
         let rejection = Rejection::new(ErrorCode::InvalidConfig, error.to_string());
-        name_first(shard, &topic.name, rejection)
+        prefer_name_error(shard, &topic.name, rejection)
     })?;
     let names = topic.settings.iter().map(|(name, _)| name);
     let activation = tiering_settings::check(shard, &topic.name, names, &settings)
-        .map_err(|rejection| name_first(shard, &topic.name, rejection))?;
+        .map_err(|rejection| prefer_name_error(shard, &topic.name, rejection))?;
     let id = random_topic_id()
         .map_err(|error| Rejection::new(ErrorCode::UnknownServerError, error.to_string()))?;
     let (name, mut overrides) = (topic.name.clone(), topic.settings);
     overrides.extend(activation.clone());
-    let is_manual = matches!(topic.placement, Placement::Chosen(_)) && shard.peers().is_some();
+    let is_manual = matches!(topic.placement, Placement::Explicit(_)) && shard.peers().is_some();
     let (partitions, replication, request) = match topic.placement {
-        Placement::Chosen(assignments) => (
+        Placement::Explicit(assignments) => (
             u32::try_from(assignments.len()).unwrap_or(u32::MAX),
             assignments.first().map_or(0, Vec::len),
             ClusterRequest::CreateAssignedTopic {
@@ -104,7 +104,7 @@ pub async fn create(
                 overrides,
             },
         ),
-        Placement::Counted {
+        Placement::Automatic {
             partitions,
             replication,
         } => {
@@ -125,15 +125,15 @@ pub async fn create(
         tiering_settings::raise_level(shard, &request, intent).await?;
     }
     if settings.delays()
-        && intent == Intent::Make
+        && intent == Intent::Apply
         && shard.metadata().cluster().feature_level() < QUEUES
     {
         // An invalid request must not raise the level, which prevents downgrades.
-        change(shard, request.clone(), Intent::Rehearse).await?;
+        change(shard, request.clone(), Intent::ValidateOnly).await?;
         shard.require_feature_level(QUEUES).await?;
     }
     change(shard, request, intent).await?;
-    if intent == Intent::Make {
+    if intent == Intent::Apply {
         caller.audit_change("topic created", Operation::Create, "topic", &topic.name);
         if is_manual {
             pins::keep_assignment(shard, id).await;
@@ -150,10 +150,10 @@ pub async fn create(
 /// Returns the error for the topic's name if there is one, otherwise `rejection`: name errors take
 /// precedence. If nothing else is wrong, the name is left to the quorum leader to check, because
 /// this shard's image may be stale.
-pub fn name_first(shard: &Shard, name: &str, rejection: Rejection) -> Rejection {
+pub fn prefer_name_error(shard: &Shard, name: &str, rejection: Rejection) -> Rejection {
     let cluster = shard.metadata().cluster();
-    let named = reject_metadata(name).and_then(|()| cluster.check_new_name(name));
-    named.err().unwrap_or(rejection)
+    let name_check = reject_metadata(name).and_then(|()| cluster.check_new_name(name));
+    name_check.err().unwrap_or(rejection)
 }
 
 pub(crate) fn reject_metadata(name: &str) -> Result<(), Rejection> {
@@ -169,10 +169,10 @@ pub(crate) fn reject_metadata(name: &str) -> Result<(), Rejection> {
 /// # Errors
 /// The topic does not exist, or the caller may not describe it.
 pub fn describe(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<ClusterTopic, Rejection> {
-    caller.may(Operation::Describe, Resource::topic(name))?;
+    caller.authorize(Operation::Describe, Resource::topic(name))?;
     let cluster = shard.metadata().cluster();
-    let known = cluster.topic_named(name).cloned();
-    known.ok_or_else(|| {
+    let existing = cluster.topic_by_name(name).cloned();
+    existing.ok_or_else(|| {
         let message = format!("topic `{name}` does not exist");
         Rejection::new(ErrorCode::UnknownTopicOrPartition, message)
     })
@@ -185,7 +185,7 @@ pub fn describe(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<Cluste
 /// The caller is not authorized, the topic does not exist or already has that many partitions, or
 /// there are not enough brokers.
 #[boxed]
-pub async fn grow(
+pub async fn add_partitions(
     shard: &Shard,
     caller: &Caller<'_>,
     name: &str,
@@ -193,7 +193,7 @@ pub async fn grow(
     assignments: Option<Vec<Vec<BrokerId>>>,
     intent: Intent,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::topic(name))?;
+    caller.authorize(Operation::Alter, Resource::topic(name))?;
     let is_manual = assignments.is_some() && shard.peers().is_some();
     let request = ClusterRequest::CreatePartitions {
         name: name.to_owned(),
@@ -201,14 +201,18 @@ pub async fn grow(
         assignments,
     };
     change(shard, request, intent).await?;
-    if intent == Intent::Make {
+    if intent == Intent::Apply {
         caller.audit_change(
             "partitions added",
             Operation::Alter,
             "topic",
             format_args!("{name}: {total}"),
         );
-        let id = shard.metadata().cluster().topic_named(name).map(|it| it.id);
+        let id = shard
+            .metadata()
+            .cluster()
+            .topic_by_name(name)
+            .map(|it| it.id);
         if let Some(id) = id.filter(|_| is_manual) {
             pins::keep_assignment(shard, id).await;
         }
@@ -229,10 +233,10 @@ pub async fn delete(
 ) -> Result<(String, TopicId), Rejection> {
     let name = match topic {
         TopicRef::Name(name) => Ok(name.to_owned()),
-        TopicRef::Id(_) => names::find(shard, topic).map(|known| known.name),
+        TopicRef::Id(_) => names::find(shard, topic).map(|resolved| resolved.name),
     };
     if let Ok(name) = &name {
-        caller.may_or_with_cluster(Operation::Delete, Resource::topic(name))?;
+        caller.authorize_resource_or_cluster(Operation::Delete, Resource::topic(name))?;
     }
     check_deletion(&shard.config())?;
     let name = name?;

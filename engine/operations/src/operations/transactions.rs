@@ -25,7 +25,7 @@ pub async fn coordinator_of(
     caller: &Caller<'_>,
     id: &str,
 ) -> Result<BrokerId, Rejection> {
-    caller.may(Operation::Describe, Resource::transactional_id(id))?;
+    caller.authorize(Operation::Describe, Resource::transactional_id(id))?;
     Transactions::of(shard).coordinator_of(id).await
 }
 
@@ -37,7 +37,7 @@ pub async fn call_local(shard: &Rc<Shard>, caller: &Caller<'_>, request: Request
         _ => Operation::Write,
     };
     let id = request.transactional_id().map(Resource::transactional_id);
-    if let Err(rejection) = id.map_or(Ok(()), |id| caller.may(operation, id)) {
+    if let Err(rejection) = id.map_or(Ok(()), |id| caller.authorize(operation, id)) {
         return Response::Failed(rejection.code);
     }
     let mut response = Transactions::of(shard).call_local(request).await;
@@ -67,12 +67,12 @@ pub async fn call(
         _ => None,
     };
     if let Some((operation, id)) = needed {
-        caller.may(operation, Resource::transactional_id(id))?;
+        caller.authorize(operation, Resource::transactional_id(id))?;
     }
     let mut response = Transactions::of(shard).call(request).await?;
     if let TransactionResponse::Described(described) = &mut response {
         let partitions = &mut described.partitions;
-        partitions.retain(|of| may_describe_topic(caller, &of.topic));
+        partitions.retain(|entry| may_describe_topic(caller, &entry.topic));
     }
     Ok(response)
 }
@@ -93,8 +93,8 @@ pub async fn list(
     filter: &ListFilter,
 ) -> Result<Vec<ListedTransaction>, Rejection> {
     let listed = Transactions::of(shard).list(filter).await?;
-    let known = |transaction| may_know(caller, &transaction).then_some(transaction);
-    Ok(shard.pace().filter_map(listed, known).await)
+    let visible = |transaction| can_describe(caller, &transaction).then_some(transaction);
+    Ok(shard.pace().filter_map(listed, visible).await)
 }
 
 /// Returns up to `limit` such transactions with ids after `after`, in order. Empty only if there
@@ -114,7 +114,7 @@ pub async fn page(
         let filter = ListFilter::page(&after, limit);
         let mut listed = Transactions::of(shard).list(&filter).await?;
         let mut listed = offload(listed.len(), move || {
-            listed.sort_by(|one, other| one.transactional_id.cmp(&other.transactional_id));
+            listed.sort_by(|left, other| left.transactional_id.cmp(&other.transactional_id));
             listed.truncate(limit);
             listed
         })
@@ -123,7 +123,7 @@ pub async fn page(
             return Ok(listed);
         };
         after.clone_from(&last.transactional_id);
-        listed.retain(|transaction| may_know(caller, transaction));
+        listed.retain(|transaction| can_describe(caller, transaction));
         if !listed.is_empty() {
             return Ok(listed);
         }
@@ -131,7 +131,7 @@ pub async fn page(
     }
 }
 
-fn may_know(caller: &Caller<'_>, transaction: &ListedTransaction) -> bool {
+fn can_describe(caller: &Caller<'_>, transaction: &ListedTransaction) -> bool {
     let id = Resource::transactional_id(&transaction.transactional_id);
     caller.can(Operation::Describe, id)
 }
@@ -148,7 +148,7 @@ pub async fn write_markers(
     if is_allowed {
         let origin = match caller.broker() {
             Some(_) => coordinator::MarkerOrigin::Coordinator,
-            None => coordinator::MarkerOrigin::Person,
+            None => coordinator::MarkerOrigin::Administrator,
         };
         return coordinator::write_markers(shard, origin, markers).await;
     }

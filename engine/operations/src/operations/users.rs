@@ -31,12 +31,12 @@ pub struct Login {
 /// # Errors
 /// The caller is not authorized.
 pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Login>, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     let credentials = cluster.credentials(user).iter();
-    let login = |known: &UserCredential| Login {
-        mechanism: known.mechanism,
-        iterations: known.credential.iterations,
+    let login = |stored: &UserCredential| Login {
+        mechanism: stored.mechanism,
+        iterations: stored.credential.iterations,
     };
     Ok(credentials.map(login).collect())
 }
@@ -46,7 +46,7 @@ pub fn logins(shard: &Shard, caller: &Caller<'_>, user: &str) -> Result<Vec<Logi
 /// # Errors
 /// The caller is not authorized.
 pub fn names(shard: &Shard, caller: &Caller<'_>) -> Result<Vec<String>, Rejection> {
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
     Ok(cluster.users().map(|(name, _)| name.to_owned()).collect())
 }
@@ -78,7 +78,7 @@ pub async fn create(
     passwords: Result<Vec<CredentialChange>, Rejection>,
     role: Role,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     let passwords = passwords?;
     let exists = !shard.metadata().cluster().credentials(name).is_empty();
     if exists {
@@ -122,12 +122,12 @@ pub async fn change_password(
 /// The user does not exist or is the last one.
 #[boxed]
 pub async fn delete(shard: &Shard, caller: &Caller<'_>, name: &str) -> Result<(), Rejection> {
-    let known = existing(shard, caller, name)?;
-    let gone = known.into_iter().map(|mechanism| CredentialChange {
+    let mechanisms = existing(shard, caller, name)?;
+    let deletions = mechanisms.into_iter().map(|mechanism| CredentialChange {
         mechanism,
         credential: None,
     });
-    alter(shard, caller, name, gone.collect()).await
+    alter(shard, caller, name, deletions.collect()).await
 }
 
 /// Authorizes a change and returns the mechanisms of an existing user.
@@ -136,12 +136,12 @@ fn existing(
     caller: &Caller<'_>,
     name: &str,
 ) -> Result<Vec<ScramMechanism>, Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     let cluster = shard.metadata().cluster();
-    let known = cluster.credentials(name).iter();
-    let known: Vec<_> = known.map(|known| known.mechanism).collect();
-    match known.is_empty() {
-        false => Ok(known),
+    let mechanisms = cluster.credentials(name).iter();
+    let mechanisms: Vec<_> = mechanisms.map(|mechanisms| mechanisms.mechanism).collect();
+    match mechanisms.is_empty() {
+        false => Ok(mechanisms),
         true => Err(Rejection::new(
             ErrorCode::ResourceNotFound,
             format!("there is no user `{name}`"),
@@ -161,7 +161,7 @@ pub async fn alter(
     name: &str,
     changes: Vec<CredentialChange>,
 ) -> Result<(), Rejection> {
-    caller.may(Operation::Alter, Resource::CLUSTER)?;
+    caller.authorize(Operation::Alter, Resource::CLUSTER)?;
     match changes.iter().any(|change| change.credential.is_some()) {
         true => set(shard, caller, name, changes, Role::Ordinary).await,
         false => remove(shard, caller, name, changes).await,
@@ -179,10 +179,10 @@ async fn set(
     check_deletions(&shard.metadata().cluster(), name, &changes)?;
     let required_logins = shard.access().requires_logins();
     let needs_acls = needs_acls(shard, name, role)?;
-    allow_access_control(shard).await?;
+    enable_access_control(shard).await?;
     if needs_acls {
         // Add the ACLs first: a crash in between must not lock everyone out.
-        super::rules::exchange(shard, caller, Vec::new(), all_permissions(shard, name)).await?;
+        super::rules::replace(shard, caller, Vec::new(), all_permissions(shard, name)).await?;
     }
     store(shard, name, changes).await?;
     let message = "user credential changed";
@@ -214,7 +214,7 @@ async fn remove(
     };
     // The controller checks this again, because another deletion may be in progress.
     if let Some(reason) = shard.access().setup().last_user().filter(|_| is_last) {
-        return Err(last_user(name, reason));
+        return Err(last_user_error(name, reason));
     }
     store(shard, name, changes).await?;
     let message = "user credential deleted";
@@ -225,7 +225,7 @@ async fn remove(
 async fn store(shard: &Shard, name: &str, changes: Vec<CredentialChange>) -> Result<(), Rejection> {
     let name = name.to_owned();
     let request = ClusterRequest::AlterUser { name, changes };
-    change(shard, request, Intent::Make).await
+    change(shard, request, Intent::Apply).await
 }
 
 /// Returns whether a user who gets a password also needs ACLs that allow everything.
@@ -267,7 +267,7 @@ fn check_deletions(
     }
 }
 
-fn last_user(name: &str, reason: LastUser) -> Rejection {
+fn last_user_error(name: &str, reason: LastUser) -> Rejection {
     let consequence = match reason {
         LastUser::KeepsClusterClosed => {
             "deleting it gives all clients full access; set security = open to allow this"
@@ -306,7 +306,7 @@ fn all_permissions(shard: &Shard, name: &str) -> Vec<Acl> {
 ///
 /// # Errors
 /// A broker of such a version is registered.
-pub(super) async fn allow_access_control(shard: &Shard) -> Result<(), Rejection> {
+pub(super) async fn enable_access_control(shard: &Shard) -> Result<(), Rejection> {
     {
         let cluster = shard.metadata().cluster();
         if cluster.feature_level() >= ACCESS_CONTROL {

@@ -4,7 +4,7 @@ use millrace_delays::Delivery;
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, CompressionType, Header, Timestamp, TopicSettings,
 };
-use millrace_shard::shard::{Shard, longest_batch};
+use millrace_shard::shard::{Shard, max_batch_len};
 
 /// Maximum size before compression. A redrive must be able to pass the record between brokers.
 const MAX_UNCOMPRESSED_LEN: usize = 2 << 20;
@@ -20,7 +20,7 @@ impl BatchLimit {
     /// Returns the size up to which a topic accepts a batch, even of a single record.
     pub(crate) fn max_len_of(shard: &Shard, settings: &TopicSettings) -> usize {
         let reserved = usize::from(settings.delays()) * Delivery::HEADERS_LEN;
-        longest_batch(shard, settings).saturating_sub(reserved)
+        max_batch_len(shard, settings).saturating_sub(reserved)
     }
 
     /// Returns a codec with which a batch of this one record fits, and that batch.

@@ -21,11 +21,11 @@ use super::REDRIVE_EPOCH;
 use crate::log_io::{Source, aborted_in, headers, is_aborted, may_stall, try_read};
 
 /// Smaller batches are copied, which is cheaper than a reference and an entry in a vectored write.
-const COPY_BELOW: usize = 2 << 10;
+const COPY_THRESHOLD: usize = 2 << 10;
 
 /// An uncompressed batch of this size is cut down to the acquired records if they are at most half
 /// of it. Otherwise each of its consumers would receive all of it.
-const SLICE_FROM: usize = 32 << 10;
+const SLICE_THRESHOLD: usize = 32 << 10;
 
 /// A batch in a page of the log.
 pub(super) struct Batch {
@@ -166,8 +166,8 @@ impl Portion {
             if batch.header.record_count <= batch.header.last_offset_delta {
                 let offsets = batch.offsets();
                 // The consumer rejects a batch that cannot be decoded.
-                let found = batch.decode(move |bytes| holes_in(bytes, offsets)).await;
-                holes.extend(found.unwrap_or_default());
+                let batch_holes = batch.decode(move |bytes| holes_in(bytes, offsets)).await;
+                holes.extend(batch_holes.unwrap_or_default());
             }
         }
         Ok(Some(Self {
@@ -226,7 +226,7 @@ impl Chunks {
         let is_small_part =
             2 * (offsets.end.0 - offsets.start.0) <= u64::from(batch.header.record_count);
         let is_last_part = offsets.end == batch.frame.next;
-        let slice = (is_small_part && batch.len() >= SLICE_FROM)
+        let slice = (is_small_part && batch.len() >= SLICE_THRESHOLD)
             .then(|| BatchSlice::of(batch.bytes(), offsets))
             .flatten();
         if slice.is_none() || is_last_part {
@@ -238,7 +238,7 @@ impl Chunks {
         };
         let len = header.len() + part.len();
         self.copied.extend_from_slice(header);
-        if len < COPY_BELOW {
+        if len < COPY_THRESHOLD {
             self.copied.extend_from_slice(&batch.bytes()[part]);
         } else {
             self.flush();

@@ -29,7 +29,7 @@ use super::batches::Batch;
 use super::letter::{Letters, Omission, Origin};
 use super::letter_log::{ENABLE, append_letters, check_enabled};
 use super::queue::Group;
-use super::{BatchLimit, Queue, Queues, Retry, within};
+use super::{Backoff, BatchLimit, Queue, Queues, with_timeout};
 use crate::log_io::read_frame;
 
 /// Maximum letters in a batch.
@@ -55,15 +55,15 @@ impl Default for Writers {
 
 /// Writes a group's letters until none is pending.
 pub(super) async fn write_all(shard: &Rc<Shard>, queue: &Queue, group: &Group) {
-    let mut retry = Retry::default();
+    let mut retry = Backoff::default();
     while let Some(pending) = queue.apply(shard, group, |it, _| {
         it.archiving().take(MAX_LETTERS).collect::<Vec<_>>()
     }) && !pending.is_empty()
     {
         match write(shard, queue, group, &pending).await {
             Ok(()) => {
-                queue.follow_up(shard, group);
-                retry = Retry::default();
+                queue.finish_update(shard, group);
+                retry = Backoff::default();
                 group.letter_failure.take();
             }
             Err(rejection) => {
@@ -94,7 +94,7 @@ async fn write(
     let finish_below = |end: Offset| {
         queue.apply(shard, group, |state, _| {
             for DeadRange { offsets, .. } in pending {
-                state.archived(offsets.start..offsets.end.min(end));
+                state.mark_archived(offsets.start..offsets.end.min(end));
             }
         });
     };
@@ -106,7 +106,8 @@ async fn write(
         finish_below(Offset(u64::MAX));
         return Ok(());
     };
-    if settings.dead_letter_auto_create && shard.metadata().cluster().topic_named(topic).is_none() {
+    if settings.dead_letter_auto_create && shard.metadata().cluster().topic_by_name(topic).is_none()
+    {
         create(shard, topic).await?;
     }
     let target = target(shard, topic, source)?;
@@ -114,7 +115,7 @@ async fn write(
         max_len: BatchLimit::max_len_of(shard, &it).min(MAX_BATCH_LEN),
         compression: it.compression_type,
     })?;
-    let _turn = shard.service::<Queues>().letter_writers.0.acquire(1).await;
+    let _permit = shard.service::<Queues>().letter_writers.0.acquire(1).await;
     let origin = Origin {
         topic: shard.metadata().name(source.topic),
         partition: source.partition,
@@ -133,7 +134,7 @@ async fn write(
         sequence: sequence.0,
         batch: letters.build(),
     };
-    match within(TIMEOUT, send(shard, letters)).await? {
+    match with_timeout(TIMEOUT, send(shard, letters)).await? {
         Some(last) => resume_after(shard, queue, group, last).await,
         None => {
             group.letter_sequence.set(sequence.plus(count));
@@ -152,7 +153,7 @@ async fn resume_after(shard: &Shard, queue: &Queue, group: &Group, mut last: Las
     group.letter_sequence.set(Sequence(last.next_sequence));
     queue.apply(shard, group, |state, _| {
         let offsets = last.offsets.into_iter();
-        let finished = offsets.map(|it| state.archived(it..it.plus(1))).sum();
+        let finished = offsets.map(|it| state.mark_archived(it..it.plus(1))).sum();
         shard.metrics().add(Counter::ShareDeadLetters, finished);
         // A replaced leader must not use the sequence of its successor. It cannot commit this write.
         state.rewrite_archiving();
@@ -189,8 +190,8 @@ async fn copy_records(
             letters.add_without_records(partition.log_start(), Some(Omission::Deleted));
             continue;
         }
-        let found = read_frame(shard, partition, from).await;
-        let batch = Batch::all(&found.map_err(unreadable)?).next();
+        let read_result = read_frame(shard, partition, from).await;
+        let batch = Batch::all(&read_result.map_err(unreadable)?).next();
         let batch = batch.ok_or_else(|| unreadable(ErrorCode::OffsetNotAvailable))?;
         let end = batch.offsets().end;
         letters = batch
@@ -220,7 +221,7 @@ async fn create(shard: &Shard, name: &str) -> Result<(), Rejection> {
 }
 
 fn target(shard: &Shard, name: &str, source: LogId) -> Result<LogId, Rejection> {
-    let problem = match shard.metadata().cluster().topic_named(name) {
+    let problem = match shard.metadata().cluster().topic_by_name(name) {
         Some(topic) if topic.id != source.topic => {
             let partition = PartitionId(source.partition.0 % partition_count(topic));
             return Ok(LogId {

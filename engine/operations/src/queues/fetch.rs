@@ -139,7 +139,7 @@ pub(crate) async fn collect(
             .min(share.clamp(MIN_RESERVED, MAX_RESPONSE));
         memory.resize(max_bytes);
         let len = delivery
-            .round(
+            .run_round(
                 FetchLimits {
                     max_bytes,
                     ..limits
@@ -186,7 +186,7 @@ impl Delivery {
     }
 
     /// Visits ready partitions, and returns the bytes acquired.
-    async fn round(
+    async fn run_round(
         &mut self,
         limits: FetchLimits,
         authorize: &dyn Fn(LogId) -> Result<(), Rejection>,
@@ -212,22 +212,22 @@ impl Delivery {
             }
             self.visiting.clone_from(&logs);
             let sent = visit.clone();
-            let (rest, found) = shard
+            let (rest, fetched) = shard
                 .call(owner, move |owner| Box::pin(sent.run(owner, logs)))
                 .await;
             self.visiting.clear();
             visit = rest;
-            found.into_iter().for_each(|it| self.add(it));
+            fetched.into_iter().for_each(|it| self.add(it));
         }
         visit.len
     }
 
-    fn add(&mut self, found: PartitionRecords) {
-        if let Some(code) = found.error {
-            self.consumer.fail(found.log, code);
-            self.has_new_error |= self.previous_errors.get(&found.log) != Some(&code);
+    fn add(&mut self, fetched: PartitionRecords) {
+        if let Some(code) = fetched.error {
+            self.consumer.fail(fetched.log, code);
+            self.has_new_error |= self.previous_errors.get(&fetched.log) != Some(&code);
         }
-        self.partitions.push(found);
+        self.partitions.push(fetched);
     }
 }
 

@@ -103,7 +103,7 @@ pub(super) fn start_scan(shard: &Shard, queue: &Rc<Queue>, group: &Rc<Group>) {
 
 fn unread(shard: &Shard, queue: &Queue, group: &Group) -> Option<Range<Offset>> {
     let start = queue.apply(shard, group, |it, _| it.first_unread())?;
-    queue.follow_up(shard, group);
+    queue.finish_update(shard, group);
     Some(start..queue.readable_end(shard, group)).filter(|it| !it.is_empty())
 }
 
@@ -123,7 +123,7 @@ async fn scan(shard: &Shard, queue: &Queue, group: &Group) {
         if partition.reads_remotely(wanted.start) {
             return;
         }
-        let _turn = shard.service::<Queues>().lag_readers.0.acquire(1).await;
+        let _permit = shard.service::<Queues>().lag_readers.0.acquire(1).await;
         let (range, limit) = (wanted.start..backlog.end, READ_LEN.min(max_len));
         // The rest counts as lag, and a fetch reports the error.
         let Ok(Some(portion)) = Portion::read(shard, partition, range, limit, &settings).await

@@ -21,7 +21,7 @@ use millrace_wire::{LastLetters, LetterBatch};
 use super::batches::Batch;
 use super::dead_letters::TIMEOUT;
 use super::letter::source_offsets;
-use super::within;
+use super::with_timeout;
 use crate::log_io::{all_committed, append, read_frame};
 
 /// The fault point between the commit of a batch of letters and the response.
@@ -96,9 +96,9 @@ async fn append_on_owner(
         if let Some(stamp) = stamp.filter(|it| *it != partition.log().next_stamp(it.id, EPOCH)) {
             drop((batch, growth));
             let last = Box::pin(last_letters(&shard, &partition, stamp.id));
-            return within(TIMEOUT, last).await.map(Some);
+            return with_timeout(TIMEOUT, last).await.map(Some);
         }
-        within(TIMEOUT, append(&partition, &batch, growth)).await?;
+        with_timeout(TIMEOUT, append(&partition, &batch, growth)).await?;
         Ok(None)
     };
     shard.on(shard.owner(log), work).await?
@@ -112,9 +112,9 @@ async fn last_letters(
 ) -> Result<LastLetters, Rejection> {
     let position = || {
         let log = partition.log();
-        let known = log.producers().into_iter().find(|it| it.id == producer);
+        let state = log.producers().into_iter().find(|it| it.id == producer);
         let next = log.next_stamp(producer, EPOCH).base_sequence;
-        (known.and_then(|it| it.last_base), next)
+        (state.and_then(|it| it.last_base), next)
     };
     let unavailable = |code| Rejection::new(code, "the previous dead letters cannot be read");
     let (base, next) = position();

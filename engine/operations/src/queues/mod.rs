@@ -46,7 +46,9 @@ use millrace_shard::metrics::Gauge;
 use millrace_shard::notice::{Notify, Signal};
 use millrace_shard::partition::partition_name;
 use millrace_shard::shard::Shard;
-use millrace_shard::shard::services::{Blocked, BlockedClients, Service, ServiceFuture};
+use millrace_shard::shard::services::{
+    BlockedClients, Service, ServiceFuture, UnavailablePartition,
+};
 
 pub(crate) use batch_limit::BatchLimit;
 pub(crate) use fetch::collect;
@@ -63,7 +65,7 @@ pub use session::ShareSession;
 
 /// The first and the longest pause before a failed load or write is repeated.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Marks the batches of a redrive. A producer that reaches this epoch only has its batches divided
 /// among more fetches.
@@ -91,7 +93,7 @@ struct Slot {
     /// `None` during the first load.
     queue: RefCell<Option<Result<Rc<Queue>, Rejection>>>,
     /// The consumers that wait for the first load.
-    early: RefCell<Consumers>,
+    early_consumers: RefCell<Consumers>,
     changed: Notify,
     retired: Signal<()>,
 }
@@ -159,7 +161,7 @@ impl Service for Queues {
         self.all_loaded().iter().for_each(|queue| queue.review());
     }
 
-    fn blocked(&self) -> Vec<Blocked> {
+    fn blocked(&self) -> Vec<UnavailablePartition> {
         let blocked = |(&log, slot): (&LogId, &Rc<Slot>)| {
             let (since, message) = match slot.queue()? {
                 Ok(queue) => queue.blocker()?,
@@ -169,7 +171,7 @@ impl Service for Queues {
                     format!("its share groups cannot be loaded: {rejection}"),
                 ),
             };
-            Some(Blocked {
+            Some(UnavailablePartition {
                 log,
                 clients: BlockedClients::Queues,
                 since,
@@ -181,9 +183,11 @@ impl Service for Queues {
 
     fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
         Box::pin(async move {
-            let all = requests::statistics_of_shard(shard).await;
-            let set = |gauge, of: fn(&Statistics) -> u64| {
-                shard.metrics().set(gauge, all.iter().map(of).sum());
+            let statistics = requests::statistics_of_shard(shard).await;
+            let set = |gauge, value_of: fn(&Statistics) -> u64| {
+                shard
+                    .metrics()
+                    .set(gauge, statistics.iter().map(value_of).sum());
             };
             set(Gauge::SharePartitions, |_| 1);
             set(Gauge::ShareRecordsWaiting, |it| it.waiting);
@@ -203,7 +207,7 @@ impl Queues {
         }
         let epoch = shard
             .metadata()
-            .led(log)
+            .leading_epoch(log)
             .inspect_err(|_| self.retire(log))?;
         if let Some(slot) = self.slots.borrow().get(&log).filter(|it| it.epoch == epoch) {
             return Ok(Some(Rc::clone(slot)));
@@ -216,7 +220,7 @@ impl Queues {
             epoch,
             created: clock::timestamp(),
             queue: RefCell::default(),
-            early: RefCell::default(),
+            early_consumers: RefCell::default(),
             changed: Notify::default(),
             retired: Signal::default(),
         });
@@ -258,10 +262,10 @@ impl Queues {
 impl Slot {
     fn queue(&self) -> Option<Result<Rc<Queue>, Rejection>> {
         let queue = self.queue.borrow().clone()?;
-        Some(queue.and_then(|queue| queue.check_leads().map(|()| queue)))
+        Some(queue.and_then(|queue| queue.check_leader().map(|()| queue)))
     }
 
-    async fn once_loaded(&self) -> Result<Rc<Queue>, Rejection> {
+    async fn wait_until_loaded(&self) -> Result<Rc<Queue>, Rejection> {
         loop {
             match self.queue() {
                 Some(queue) => return queue,
@@ -274,13 +278,13 @@ impl Slot {
         if let Some(Ok(previous)) = self.queue.replace(Some(queue)) {
             previous.end();
         }
-        self.early.take().wake_all(log);
+        self.early_consumers.take().wake_all(log);
         self.changed.notify();
     }
 
     /// Loads and runs the partition's queue, and loads it again if a log is reopened.
     async fn serve(&self, shard: &Rc<Shard>, log: LogId) {
-        let (mut retry, mut reported) = (Retry::default(), None);
+        let (mut retry, mut reported) = (Backoff::default(), None);
         while shard.draining().raised().is_none() {
             let loading = Box::pin(share_log::load(Rc::clone(shard), log, self.epoch));
             let rejection = match shard.spawn_catch_up(loading).await {
@@ -305,15 +309,15 @@ impl Slot {
 
 /// Exponentially growing pauses between attempts.
 #[derive(Default)]
-struct Retry(Duration);
+struct Backoff(Duration);
 
-impl Retry {
+impl Backoff {
     fn is_first(&self) -> bool {
         self.0.is_zero()
     }
 
     async fn pause(&mut self) {
-        self.0 = (self.0 * 2).clamp(FIRST_PAUSE, MAX_PAUSE);
+        self.0 = (self.0 * 2).clamp(FIRST_PAUSE, MAX_BACKOFF);
         sleep(self.0).await;
     }
 }
@@ -324,14 +328,14 @@ fn not_leader() -> Rejection {
 }
 
 /// Fails with `REQUEST_TIMED_OUT` unless `work` completes within `limit`.
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Rejection>>,
 ) -> Result<T, Rejection> {
-    let late = async {
+    let timed_out = async {
         sleep(limit).await;
         let message = "the partition's replicas did not respond in time; the outcome is unknown";
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    or(work, late).await
+    or(work, timed_out).await
 }

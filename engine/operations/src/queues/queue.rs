@@ -66,7 +66,7 @@ pub(super) struct Group {
 #[derive(Default)]
 struct Alarm {
     at: Cell<Option<Instant>>,
-    moved: Notify,
+    rescheduled: Notify,
     is_watching: Cell<bool>,
     is_ended: Cell<bool>,
 }
@@ -166,7 +166,7 @@ impl Queue {
     ) -> Option<T> {
         let group = self.group(name)?;
         let result = self.apply(shard, &group, operation);
-        self.follow_up(shard, &group);
+        self.finish_update(shard, &group);
         result
     }
 
@@ -176,7 +176,7 @@ impl Queue {
     }
 
     /// Brings a group's state up to date and runs an operation on it. The caller must call
-    /// [`Self::follow_up`] afterwards. Returns `None` if the state was replaced.
+    /// [`Self::finish_update`] afterwards. Returns `None` if the state was replaced.
     pub(super) fn apply<T>(
         &self,
         shard: &Shard,
@@ -186,7 +186,7 @@ impl Queue {
         if group.is_replaced.get() {
             return None;
         }
-        let uptime = millrace_runtime::elapsed(shard.started_at()) + clock::ahead();
+        let uptime = millrace_runtime::elapsed(shard.started_at()) + clock::offset();
         let context = Context {
             settings: group.delivery_settings(shard),
             monotonic: Timestamp(i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX)),
@@ -204,7 +204,7 @@ impl Queue {
 
     /// Sets the timer, updates the metrics and wakes a consumer. Returns whether records are
     /// available.
-    pub(super) fn follow_up(&self, shard: &Shard, group: &Group) -> bool {
+    pub(super) fn finish_update(&self, shard: &Shard, group: &Group) -> bool {
         // With write.caching, a full disk can take back records that were delivered.
         if self.partition.log().settings().write_caching && !self.partition.is_read_only() {
             self.watch();
@@ -302,9 +302,10 @@ impl Queue {
         }
     }
 
-    pub(super) fn check_leads(&self) -> Result<(), Rejection> {
-        let leads = self.ended.raised().is_none() && self.partition.leads_in() == Some(self.epoch);
-        leads.then_some(()).ok_or_else(not_leader)
+    pub(super) fn check_leader(&self) -> Result<(), Rejection> {
+        let is_leader =
+            self.ended.raised().is_none() && self.partition.leading_epoch() == Some(self.epoch);
+        is_leader.then_some(()).ok_or_else(not_leader)
     }
 
     /// Returns whether local records are to be delivered while the first of `offsets` is loading.
@@ -341,15 +342,15 @@ impl Queue {
             }
             let mut pace = shard.pace();
             for group in self.groups() {
-                self.start_letters(shard, &group);
-                self.follow_up(shard, &group);
+                self.start_dead_letters(shard, &group);
+                self.finish_update(shard, &group);
                 pace.step().await;
             }
-            self.alarm.rung().await;
+            self.alarm.expired().await;
         }
     }
 
-    fn start_letters(self: &Rc<Self>, shard: &Rc<Shard>, group: &Rc<Group>) {
+    fn start_dead_letters(self: &Rc<Self>, shard: &Rc<Shard>, group: &Rc<Group>) {
         let first = self.apply(shard, group, |it, _| it.archiving().next());
         if first.flatten().is_some() && !group.is_writing_letters.replace(true) {
             let (task, queue, group) = (Rc::clone(shard), Rc::clone(self), Rc::clone(group));
@@ -358,7 +359,7 @@ impl Queue {
                 let written = async {
                     dead_letters::write_all(&task, &queue, &group).await;
                     group.is_writing_letters.set(false);
-                    queue.follow_up(&task, &group);
+                    queue.finish_update(&task, &group);
                 };
                 or(ended, written).await;
             });
@@ -413,11 +414,11 @@ impl Alarm {
         let at = millrace_runtime::now() + wait;
         if self.at.get().is_none_or(|before| at < before) {
             self.at.set(Some(at));
-            self.moved.notify();
+            self.rescheduled.notify();
         }
     }
 
-    async fn rung(&self) {
+    async fn expired(&self) {
         let is_due = || {
             self.at
                 .get()
@@ -428,8 +429,8 @@ impl Alarm {
         }
         while !is_due() {
             match self.at.get() {
-                Some(at) => or(self.moved.notified(), Sleep::until(at)).await,
-                None => self.moved.notified().await,
+                Some(at) => or(self.rescheduled.notified(), Sleep::until(at)).await,
+                None => self.rescheduled.notified().await,
             }
         }
         self.at.set(None);

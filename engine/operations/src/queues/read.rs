@@ -56,17 +56,17 @@ impl Visit {
         shard: Rc<Shard>,
         logs: Vec<LogId>,
     ) -> (Self, Vec<PartitionRecords>) {
-        let (mut found, mut time_slice) = (Vec::new(), TimeSlice::default());
+        let (mut fetched, mut time_slice) = (Vec::new(), TimeSlice::default());
         for log in logs {
             if self.limits.is_exhausted() {
                 break;
             }
             match self.partition(&shard, log, &mut time_slice).await {
-                Ok(records) => found.extend(records),
-                Err(code) => found.push(PartitionRecords::failed(log, code)),
+                Ok(records) => fetched.extend(records),
+                Err(code) => fetched.push(PartitionRecords::failed(log, code)),
             }
         }
-        (self, found)
+        (self, fetched)
     }
 
     async fn partition(
@@ -78,7 +78,7 @@ impl Visit {
         let slot = shard.service::<Queues>().slot(shard, log);
         let slot = slot.map_err(|it| it.code)?.ok_or(NO_STATE)?;
         let Some(queue) = slot.queue().transpose().map_err(|it| it.code)? else {
-            slot.early.borrow_mut().park(&self.consumer, log);
+            slot.early_consumers.borrow_mut().park(&self.consumer, log);
             return Ok(None);
         };
         let group = queue.group(&self.consumer.group).ok_or(NO_STATE)?;
@@ -92,19 +92,19 @@ impl Visit {
             sessions: self.join(shard, &queue, &group),
             is_first: self.len == 0,
         };
-        let mut taken = PartitionAcquisition {
+        let mut acquired = PartitionAcquisition {
             acquisition: Acquisition::new(request, &group.delivery_settings(shard)),
             chunks: Chunks::default(),
         };
         let result = self
-            .acquire(shard, &queue, &group, &mut taken, time_slice)
+            .acquire(shard, &queue, &group, &mut acquired, time_slice)
             .await;
         self.consumer.visited(log);
-        let is_exhausted = !queue.follow_up(shard, &group);
+        let is_exhausted = !queue.finish_update(shard, &group);
         let PartitionAcquisition {
             acquisition,
             chunks,
-        } = taken;
+        } = acquired;
         if is_exhausted && result.is_ok() {
             queue.park(&group, &self.consumer);
         }
@@ -153,7 +153,7 @@ impl Visit {
         shard: &Rc<Shard>,
         queue: &Queue,
         group: &Group,
-        taken: &mut PartitionAcquisition,
+        acquired: &mut PartitionAcquisition,
         time_slice: &mut TimeSlice,
     ) -> Result<(), ErrorCode> {
         let partition = queue.partition();
@@ -174,7 +174,8 @@ impl Visit {
             if partition.is_lost_at(from) {
                 // Lost records are reported once to each group, in a response without records.
                 let reader = reader_id(Ipv4Addr::UNSPECIFIED.into(), Some(&group.name));
-                if taken.acquisition.records() > 0 || partition.should_report_loss(from, reader) {
+                if acquired.acquisition.records() > 0 || partition.should_report_loss(from, reader)
+                {
                     return Err(ErrorCode::CorruptMessage);
                 }
             }
@@ -206,17 +207,17 @@ impl Visit {
             if partition.is_remote(from) {
                 group.end_store_wait(portion.end);
             }
-            queue.check_leads().map_err(|it| it.code)?;
+            queue.check_leader().map_err(|it| it.code)?;
             if !self.consumer.may_acquire(self.fetch, partition.id()) {
                 self.limits.max_records = 0;
                 return Err(ErrorCode::OffsetNotAvailable);
             }
-            self.take(shard, queue, group, &portion, taken);
-            if taken.acquisition.remaining() == 0 || self.limits.is_exhausted() {
+            self.take(shard, queue, group, &portion, acquired);
+            if acquired.acquisition.remaining() == 0 || self.limits.is_exhausted() {
                 break;
             }
             position = portion.end;
-            read_len = portion.estimate_len(taken.acquisition.remaining());
+            read_len = portion.estimate_len(acquired.acquisition.remaining());
             read_len = read_len.min(self.limits.max_bytes).min(READ_LEN);
             time_slice.proceed().await;
         }
@@ -230,7 +231,7 @@ impl Visit {
         queue: &Queue,
         group: &Group,
         portion: &Portion,
-        taken: &mut PartitionAcquisition,
+        acquired: &mut PartitionAcquisition,
     ) {
         let topic = queue.partition().log().settings();
         queue.apply(shard, group, |state, context| {
@@ -243,12 +244,12 @@ impl Visit {
                     break;
                 }
                 if batch.is_built_by_broker(&topic) {
-                    taken.acquisition.enforce_record_limit();
+                    acquired.acquisition.enforce_record_limit();
                 }
                 if let Some(offsets) =
-                    state.acquire(&mut taken.acquisition, batch.offsets(), context)
+                    state.acquire(&mut acquired.acquisition, batch.offsets(), context)
                 {
-                    let len = taken.chunks.push(queue.partition(), batch, offsets);
+                    let len = acquired.chunks.push(queue.partition(), batch, offsets);
                     self.len += len;
                     self.limits.max_bytes = self.limits.max_bytes.saturating_sub(len);
                 }

@@ -15,14 +15,14 @@ use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 use millrace_shard::join;
 use millrace_shard::metrics::ShareLag;
-use millrace_shard::partition::end_unknown;
+use millrace_shard::partition::high_watermark_unknown;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::queue::Group;
 use super::session::{Consumer, by_owner};
 use super::start_offset::resolve;
-use super::{Queue, Queues, ShareSession, lag, not_leader, within};
+use super::{Queue, Queues, ShareSession, lag, not_leader, with_timeout};
 
 /// How long a request waits for its partitions to load and commit.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -147,7 +147,7 @@ async fn change_one(
     };
     or(added, sleep(METADATA_WAIT)).await;
     let slot = queues.slot(&shard, log)?;
-    let queue = slot.ok_or_else(not_leader)?.once_loaded().await?;
+    let queue = slot.ok_or_else(not_leader)?.wait_until_loaded().await?;
     let start = match change {
         StateChange::Initialize(position) => Some(
             resolve(&shard, queue.partition(), &group, position)
@@ -158,7 +158,7 @@ async fn change_one(
         StateChange::Restore => Some(queue.partition().log_start()),
         StateChange::Delete => None,
     };
-    queue.check_leads()?;
+    queue.check_leader()?;
     let log_end = queue.partition().log_end();
     let changed = queue
         .log
@@ -191,18 +191,21 @@ pub async fn statistics(
             let Some(slot) = shard.service::<Queues>().slot(&shard, log)? else {
                 return Ok(None);
             };
-            let queue = slot.once_loaded().await?;
+            let queue = slot.wait_until_loaded().await?;
             if let Some(group) = queue.group(&group) {
                 lag::scan_briefly(&shard, &queue, &group).await;
-                queue.check_leads()?;
+                queue.check_leader()?;
             }
-            queue.partition().visible_end().ok_or_else(end_unknown)?;
-            let found = queue
+            queue
+                .partition()
+                .visible_end()
+                .ok_or_else(high_watermark_unknown)?;
+            let description = queue
                 .group(&group)
                 .and_then(|it| describe(&shard, &queue, &it));
             // An operator may delete the records below the reported start offset.
             queue.log.committed(queue.log.barrier()).await?;
-            Ok(found)
+            Ok(description)
         }
     })
     .await
@@ -210,24 +213,24 @@ pub async fn statistics(
 
 /// Returns the statistics of a shard's loaded share-partitions, including uncommitted changes.
 pub(super) async fn statistics_of_shard(shard: &Shard) -> Vec<Statistics> {
-    let (mut all, mut pace) = (Vec::new(), shard.pace());
+    let (mut statistics, mut pace) = (Vec::new(), shard.pace());
     for queue in shard.service::<Queues>().all_loaded() {
         for group in queue.groups() {
-            all.extend(describe(shard, &queue, &group));
+            statistics.extend(describe(shard, &queue, &group));
             lag::start_scan(shard, &queue, &group);
             pace.step().await;
         }
     }
-    all
+    statistics
 }
 
 /// Returns the lag of up to `limit` of a shard's loaded share-partitions.
 pub(crate) async fn largest_lags(shard: &Shard, limit: usize) -> Vec<ShareLag> {
-    let (mut all, mut pace) = (Vec::new(), shard.pace());
+    let (mut lags, mut pace) = (Vec::new(), shard.pace());
     for queue in shard.service::<Queues>().all_loaded() {
         let log = queue.partition().id();
         for group in queue.groups() {
-            all.extend(describe(shard, &queue, &group).map(|it| ShareLag {
+            lags.extend(describe(shard, &queue, &group).map(|it| ShareLag {
                 group: group.name.to_string(),
                 topic: shard.metadata().name(log.topic).to_string(),
                 partition: log.partition.0,
@@ -236,11 +239,11 @@ pub(crate) async fn largest_lags(shard: &Shard, limit: usize) -> Vec<ShareLag> {
             pace.step().await;
         }
     }
-    if all.len() > limit {
-        all.select_nth_unstable_by_key(limit, |it| Reverse(it.records));
-        all.truncate(limit);
+    if lags.len() > limit {
+        lags.select_nth_unstable_by_key(limit, |it| Reverse(it.records));
+        lags.truncate(limit);
     }
-    all
+    lags
 }
 
 fn describe(shard: &Shard, queue: &Queue, group: &Group) -> Option<Statistics> {
@@ -257,7 +260,7 @@ fn describe(shard: &Shard, queue: &Queue, group: &Group) -> Option<Statistics> {
         summary.waiting -= holes.within(&(state.first_unread()..end));
         summary
     })?;
-    queue.follow_up(shard, group);
+    queue.finish_update(shard, group);
     Some(Statistics {
         state_epoch: group.epoch.0,
         leader_epoch: queue.partition().leader_epoch().0,
@@ -289,15 +292,15 @@ where
         shard.owner(*log)
     });
     let calls = groups.into_iter().map(async |(owner, group)| {
-        let (places, requests): (Vec<usize>, Vec<_>) = group.into_iter().unzip();
+        let (positions, requests): (Vec<usize>, Vec<_>) = group.into_iter().unzip();
         let begin = begin.clone();
         let work = move |owner: Rc<Shard>| {
             let pending = requests
                 .into_iter()
-                .map(|(log, it)| within(TIMEOUT, begin(&owner, log, it)));
+                .map(|(log, it)| with_timeout(TIMEOUT, begin(&owner, log, it)));
             join::all(pending.collect::<Vec<_>>(), usize::MAX)
         };
-        places.into_iter().zip(shard.call(owner, work).await)
+        positions.into_iter().zip(shard.call(owner, work).await)
     });
     let mut results: Vec<_> = join::all(calls, usize::MAX)
         .await

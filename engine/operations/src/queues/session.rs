@@ -96,7 +96,7 @@ impl ShareSession {
         state.failed.remove(&log);
         let was_known = state.partitions.remove(&log);
         drop(state);
-        if was_known && shard.metadata().led(log).is_ok() {
+        if was_known && shard.metadata().leading_epoch(log).is_ok() {
             self.0
                 .dispatch(shard, [log], |_, queue, consumer| queue.leave(consumer));
         }
@@ -254,7 +254,7 @@ impl Consumer {
 /// The sessions that fetch from a share-partition.
 #[derive(Default)]
 pub(super) struct Consumers {
-    all: BTreeMap<u64, Registration>,
+    registrations: BTreeMap<u64, Registration>,
     /// The parked sessions, longest wait first.
     parked: VecDeque<u64>,
 }
@@ -268,13 +268,13 @@ impl Consumers {
     /// Registers a session, and returns the number of sessions.
     pub(super) fn join(&mut self, consumer: &Arc<Consumer>) -> usize {
         self.register(consumer);
-        self.all.len()
+        self.registrations.len()
     }
 
     /// Removes a session, unless it has added the partition again.
     pub(super) fn leave(&mut self, consumer: &Consumer, log: LogId) {
         let id = consumer.holder.session;
-        if !consumer.state().partitions.contains(&log) && self.all.remove(&id).is_some() {
+        if !consumer.state().partitions.contains(&log) && self.registrations.remove(&id).is_some() {
             self.parked.retain(|it| *it != id);
         }
     }
@@ -290,7 +290,7 @@ impl Consumers {
     pub(super) fn wake_one(&mut self, log: LogId) {
         while let Some(id) = self.parked.pop_front() {
             let entry = self
-                .all
+                .registrations
                 .get_mut(&id)
                 .expect("parked sessions are registered");
             entry.is_parked = false;
@@ -312,18 +312,21 @@ impl Consumers {
 
     fn register(&mut self, consumer: &Arc<Consumer>) -> &mut Registration {
         let id = consumer.holder.session;
-        if !self.all.contains_key(&id) {
+        if !self.registrations.contains_key(&id) {
             // A visit can arrive after the end of its session.
-            let before = self.all.len();
-            self.all.retain(|_, it| it.consumer.strong_count() > 0);
-            if self.all.len() < before {
-                self.parked.retain(|it| self.all.contains_key(it));
+            let before = self.registrations.len();
+            self.registrations
+                .retain(|_, it| it.consumer.strong_count() > 0);
+            if self.registrations.len() < before {
+                self.parked.retain(|it| self.registrations.contains_key(it));
             }
         }
-        self.all.entry(id).or_insert_with(|| Registration {
-            consumer: Arc::downgrade(consumer),
-            is_parked: false,
-        })
+        self.registrations
+            .entry(id)
+            .or_insert_with(|| Registration {
+                consumer: Arc::downgrade(consumer),
+                is_parked: false,
+            })
     }
 }
 

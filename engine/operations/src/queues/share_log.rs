@@ -20,7 +20,7 @@ use millrace_shard::notice::Notify;
 use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 
-use super::{Queue, Retry, not_leader};
+use super::{Backoff, Queue, not_leader};
 use crate::log_io::{advance_log_start, all_committed, append, refresh_offsets};
 
 /// Bytes read at a time, and the size at which a batch is closed.
@@ -58,7 +58,7 @@ pub(super) async fn load(
     refresh_offsets(&partition).await?;
     all_committed(&companion).await?;
     let mut state = replay(&companion).await?;
-    if partition.leads_in() != Some(epoch) || companion.leads_in() != Some(epoch) {
+    if partition.leading_epoch() != Some(epoch) || companion.leading_epoch() != Some(epoch) {
         return Err(not_leader());
     }
     if partition.is_damaged() {
@@ -217,8 +217,8 @@ impl ShareLog {
 
     /// Appends a batch until it is committed. Returns `false` if the leadership ends first.
     async fn commit(&self, shard: &Shard, batch: &Bytes) -> bool {
-        let mut retry = Retry::default();
-        while self.companion.leads_in() == Some(self.epoch) {
+        let mut retry = Backoff::default();
+        while self.companion.leading_epoch() == Some(self.epoch) {
             let Err(rejection) = append(&self.companion, batch, None).await else {
                 self.failure.take();
                 return true;

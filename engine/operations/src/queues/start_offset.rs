@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_groups::share::StartOffset;
 use millrace_model::{ErrorCode, FrameHeader, Offset, Timestamp};
 use millrace_replication::Rejection;
-use millrace_shard::partition::{Partition, end_unknown};
+use millrace_shard::partition::{Partition, high_watermark_unknown};
 use millrace_shard::shard::Shard;
 
 use crate::log_io::{read_frame, refresh_offsets};
@@ -19,7 +19,7 @@ pub(super) async fn resolve(
     refresh_offsets(partition).await?;
     let log = partition.log();
     let end = || -> Result<Offset, Rejection> {
-        let end = partition.visible_end().ok_or_else(end_unknown)?;
+        let end = partition.visible_end().ok_or_else(high_watermark_unknown)?;
         Ok(match shard.share_settings(group).read_committed {
             true => log.last_stable_offset(end),
             false => end,
@@ -67,7 +67,7 @@ async fn end_at(
             }
             Err(code) => return Err(Rejection::new(code, "the partition cannot be read")),
         };
-        let frame = runs.first().ok_or_else(end_unknown)?;
+        let frame = runs.first().ok_or_else(high_watermark_unknown)?;
         let header = FrameHeader::parse(frame.as_bytes(), partition.id().checksum_seed());
         match header.is_ok_and(|it| it.append_timestamp <= time) {
             true => low = frame.next,

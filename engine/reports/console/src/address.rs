@@ -22,7 +22,7 @@ fn digit(byte: u8) -> Option<u8> {
 
 /// Returns the decoded segments of a path.
 #[must_use]
-pub fn parts(path: &str) -> Vec<String> {
+pub fn segments(path: &str) -> Vec<String> {
     path.split('/').map(decoded).collect()
 }
 
@@ -52,14 +52,14 @@ impl Query {
     /// Returns whether the name is present, with or without a value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
-        self.pairs.iter().any(|(known, _)| known == name)
+        self.pairs.iter().any(|(key, _)| key == name)
     }
 
     /// Returns the value for a name, unless it is empty.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         let mut pairs = self.pairs.iter();
-        let (_, value) = pairs.find(|(known, _)| known == name)?;
+        let (_, value) = pairs.find(|(key, _)| key == name)?;
         (!value.is_empty()).then_some(value)
     }
 

@@ -22,7 +22,7 @@ const INDEX: &str = "index.html";
 pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'self'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// Minimum size for compression. Smaller bodies would not shrink.
-const GZIP_FROM: usize = 512;
+const MIN_GZIP_LEN: usize = 512;
 
 /// A file embedded at build time.
 struct Embedded {
@@ -87,9 +87,9 @@ impl Asset {
         match self.index {
             Some(index) => {
                 let file = &EMBEDDED[index];
-                Cow::Borrowed(file.gzip.get_or_init(|| pack(file.bytes)))
+                Cow::Borrowed(file.gzip.get_or_init(|| compress(file.bytes)))
             }
-            None => Cow::Owned(pack(&self.bytes)),
+            None => Cow::Owned(compress(&self.bytes)),
         }
     }
 
@@ -97,11 +97,11 @@ impl Asset {
     #[must_use]
     pub fn is_compressible(&self) -> bool {
         let is_text = self.content_type.starts_with("text/") || self.content_type.contains("json");
-        self.bytes.len() >= GZIP_FROM && (is_text || self.content_type == "image/svg+xml")
+        self.bytes.len() >= MIN_GZIP_LEN && (is_text || self.content_type == "image/svg+xml")
     }
 }
 
-fn pack(bytes: &[u8]) -> Vec<u8> {
+fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut packed = GzEncoder::new(Vec::new(), Compression::default());
     packed
         .write_all(bytes)
@@ -111,9 +111,9 @@ fn pack(bytes: &[u8]) -> Vec<u8> {
 
 fn file(path: &str) -> Option<Asset> {
     if cfg!(debug_assertions)
-        && let Some(found) = saved(path)
+        && let Some(asset) = read_from_disk(path)
     {
-        return found;
+        return asset;
     }
     let index = EMBEDDED.iter().position(|file| file.name == path)?;
     Some(Asset {
@@ -124,9 +124,9 @@ fn file(path: &str) -> Option<Asset> {
 }
 
 /// Reads the file from disk. The outer `None` means that the assets directory does not exist.
-fn saved(path: &str) -> Option<Option<Asset>> {
-    let own = concat!(env!("CARGO_MANIFEST_DIR"), "/assets").into();
-    let root = std::env::var_os("CONSOLE_ASSETS").unwrap_or(own);
+fn read_from_disk(path: &str) -> Option<Option<Asset>> {
+    let default_dir = concat!(env!("CARGO_MANIFEST_DIR"), "/assets").into();
+    let root = std::env::var_os("CONSOLE_ASSETS").unwrap_or(default_dir);
     let root = std::path::PathBuf::from(root);
     if !root.is_dir() {
         return None;
@@ -160,19 +160,28 @@ fn media_type(path: &str) -> &'static str {
 /// Returns the page with a `<base>` that points from `path` back to the console's root.
 fn with_base(page: &[u8], path: &str) -> Vec<u8> {
     const BASE: &[u8] = b"<base href=\"";
-    let up = "../".repeat(path.matches('/').count());
-    let up = if up.is_empty() { "./" } else { &up };
-    let find = |what: &[u8], from: usize| {
-        let found = memchr::memmem::find(&page[from..], what);
+    let root_path = "../".repeat(path.matches('/').count());
+    let root_path = if root_path.is_empty() {
+        "./"
+    } else {
+        &root_path
+    };
+    let find = |needle: &[u8], from: usize| {
+        let found = memchr::memmem::find(&page[from..], needle);
         found.map(|at| from + at)
     };
     if let Some(base) = find(BASE, 0)
         && let Some(end) = find(b"\"", base + BASE.len())
     {
-        return [&page[..base + BASE.len()], up.as_bytes(), &page[end..]].concat();
+        return [
+            &page[..base + BASE.len()],
+            root_path.as_bytes(),
+            &page[end..],
+        ]
+        .concat();
     }
     let head = find(b"<head>", 0).map_or(0, |at| at + b"<head>".len());
-    let base = format!("\n<base href=\"{up}\">");
+    let base = format!("\n<base href=\"{root_path}\">");
     [&page[..head], base.as_bytes(), &page[head..]].concat()
 }
 
@@ -229,13 +238,13 @@ mod tests {
 
     #[test]
     fn assets_are_small_and_self_contained() {
-        let all: usize = EMBEDDED.iter().map(|file| file.bytes.len()).sum();
-        assert!(all <= 2 * FIRST_PAGE, "{all} bytes");
+        let total_bytes: usize = EMBEDDED.iter().map(|file| file.bytes.len()).sum();
+        assert!(total_bytes <= 2 * FIRST_PAGE, "{total_bytes} bytes");
         for file in &EMBEDDED {
             let Ok(text) = std::str::from_utf8(file.bytes) else {
                 continue;
             };
-            for word in [
+            for pattern in [
                 "src=\"http",
                 "src=\"//",
                 "url(http",
@@ -243,7 +252,7 @@ mod tests {
                 "@import",
                 "href=\"//",
             ] {
-                assert!(!text.contains(word), "{} has {word}", file.name);
+                assert!(!text.contains(pattern), "{} has {pattern}", file.name);
             }
         }
     }

@@ -3,7 +3,7 @@
 /// A builder for a command on a named resource. Words are shell-quoted where needed.
 #[derive(Clone, Debug)]
 struct Command {
-    words: String,
+    line: String,
     name: String,
     /// Whether the name starts with a dash. It then follows `--`, so that it is not parsed as an
     /// option.
@@ -12,9 +12,9 @@ struct Command {
 }
 
 impl Command {
-    fn new(words: &str, name: &str) -> Self {
+    fn new(subcommand: &str, name: &str) -> Self {
         Self {
-            words: format!("millctl {words}"),
+            line: format!("millctl {subcommand}"),
             name: quoted(name),
             is_dashed: name.starts_with('-'),
             options: String::new(),
@@ -35,14 +35,14 @@ impl Command {
 
     fn text(&self) -> String {
         let Self {
-            words,
+            line,
             name,
             is_dashed,
             options,
         } = self;
         match is_dashed {
-            true => format!("{words}{options} -- {name}"),
-            false => format!("{words} {name}{options}"),
+            true => format!("{line}{options} -- {name}"),
+            false => format!("{line} {name}{options}"),
         }
     }
 }
@@ -110,10 +110,10 @@ pub fn describe_topic(name: &str) -> String {
 
 /// Returns a command, such as `user delete`, with a name and switches.
 #[must_use]
-pub fn named(words: &str, name: &str, switches: &[&str]) -> String {
+pub fn with_name(subcommand: &str, name: &str, switches: &[&str]) -> String {
     let switches = switches.iter().copied();
     switches
-        .fold(Command::new(words, name), Command::option)
+        .fold(Command::new(subcommand, name), Command::option)
         .text()
 }
 

@@ -10,7 +10,7 @@ use millrace_latency::{HeldBackEntry, ProblemsDocument, SingleReplicas};
 use millrace_model::BrokerId;
 use millrace_wire::BrokerMode;
 
-use crate::summaries::{counted, time};
+use crate::summaries::{format_duration, pluralize};
 
 /// A transaction is reported when it has blocked a partition for this long. It is half of the
 /// clients' default timeout.
@@ -98,40 +98,40 @@ impl ClusterSnapshot {
     /// Applies the rules. The findings are ordered by subject.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        let mut all = Findings::default();
-        self.check_metadata(&mut all);
-        self.check_members(&mut all);
-        self.check_delegation_keys(&mut all);
+        let mut findings = Findings::default();
+        self.check_metadata(&mut findings);
+        self.check_members(&mut findings);
+        self.check_delegation_keys(&mut findings);
         for (&id, report) in &self.reports {
             match report {
                 Ok(report) => {
-                    check_storage(id, report, &mut all);
-                    check_certificates(id, report, &mut all);
-                    check_replicas(id, report, &mut all);
+                    check_storage(id, report, &mut findings);
+                    check_certificates(id, report, &mut findings);
+                    check_replicas(id, report, &mut findings);
                 }
                 Err(reason) => {
                     let text =
                         format!("broker {id} did not report the state of its partitions: {reason}");
-                    all.add(Level::Degraded, Subject::Unavailable(id), text);
+                    findings.add(Level::Degraded, Subject::Unavailable(id), text);
                 }
             }
         }
         if let Some(single) = &self.single_replicas {
-            all.add(
+            findings.add(
                 Level::Warning,
                 Subject::SingleReplicas(single.command()),
                 single.to_string(),
             );
         }
-        all.0.sort_by(|a, b| a.subject.cmp(&b.subject));
-        all.0
+        findings.0.sort_by(|a, b| a.subject.cmp(&b.subject));
+        findings.0
     }
 
-    fn check_metadata(&self, all: &mut Findings) {
+    fn check_metadata(&self, findings: &mut Findings) {
         if self.controller.is_none() {
             let text =
                 "this broker knows no leader of the metadata quorum: metadata cannot be changed";
-            all.add(Level::Failure, Subject::Cluster, text.to_owned());
+            findings.add(Level::Failure, Subject::Cluster, text.to_owned());
         }
         // The responding broker's metadata may be empty or stale, and wrongly look healthy.
         let id = self.responder;
@@ -146,25 +146,30 @@ impl ClusterSnapshot {
             ),
             Some(BrokerMode::Active | BrokerMode::ShuttingDown) => return,
         };
-        all.add(Level::Failure, Subject::Cluster, text);
+        findings.add(Level::Failure, Subject::Cluster, text);
     }
 
-    fn check_members(&self, all: &mut Findings) {
+    fn check_members(&self, findings: &mut Findings) {
         for &Member { id, mode, replicas } in &self.members {
-            let is = |state| format!("broker {id} is {state}: it holds {replicas} partitions");
+            let describe =
+                |state| format!("broker {id} is {state}: it holds {replicas} partitions");
             match mode {
                 BrokerMode::Fenced if id == self.responder => {}
-                BrokerMode::Fenced => {
-                    all.add(Level::Degraded, Subject::Unavailable(id), is("fenced"))
-                }
-                BrokerMode::ShuttingDown => {
-                    all.add(Level::Degraded, Subject::Broker(id), is("shutting down"))
-                }
+                BrokerMode::Fenced => findings.add(
+                    Level::Degraded,
+                    Subject::Unavailable(id),
+                    describe("fenced"),
+                ),
+                BrokerMode::ShuttingDown => findings.add(
+                    Level::Degraded,
+                    Subject::Broker(id),
+                    describe("shutting down"),
+                ),
                 BrokerMode::Active => {
                     if let Some(Ok(report)) = self.reports.get(&id)
                         && let (Some(reason), None) = (&report.not_ready, &report.disk)
                     {
-                        all.add(
+                        findings.add(
                             Level::Failure,
                             Subject::Broker(id),
                             format!("broker {id} is not ready: {reason}"),
@@ -179,12 +184,12 @@ impl ClusterSnapshot {
                     "broker {id} is a voter in the metadata quorum but is not registered: it has \
                      not joined yet, or it was unregistered and has not been replaced yet"
                 );
-                all.add(Level::Degraded, Subject::Broker(id), text);
+                findings.add(Level::Degraded, Subject::Broker(id), text);
             }
         }
     }
 
-    fn check_delegation_keys(&self, all: &mut Findings) {
+    fn check_delegation_keys(&self, findings: &mut Findings) {
         let mut keys = BTreeMap::<_, Vec<String>>::new();
         for (id, report) in &self.reports {
             // A report without a version is the partial one of an earlier release.
@@ -201,7 +206,7 @@ impl ClusterSnapshot {
             });
             let groups = groups.collect::<Vec<_>>().join("; ");
             let text = format!("delegation.token.secret.key differs between brokers: {groups}");
-            all.add(Level::Failure, Subject::Cluster, text);
+            findings.add(Level::Failure, Subject::Cluster, text);
         }
     }
 
@@ -210,8 +215,8 @@ impl ClusterSnapshot {
     }
 }
 
-fn check_storage(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
-    let mut add = |level, text| all.add(level, Subject::Storage(id), text);
+fn check_storage(id: BrokerId, report: &ProblemsDocument, findings: &mut Findings) {
+    let mut add = |level, text| findings.add(level, Subject::Storage(id), text);
     if let Some(fault) = &report.disk {
         let text = match report.is_cpu_throttled && fault != "full" {
             true => format!("writes of broker {id} are {fault} while its CPU quota throttles it"),
@@ -231,39 +236,39 @@ fn check_storage(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
     }
 }
 
-fn check_certificates(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
+fn check_certificates(id: BrokerId, report: &ProblemsDocument, findings: &mut Findings) {
     for expiry in &report.expiring {
         let level = match expiry.has_expired() {
             true => Level::Failure,
             false => Level::Warning,
         };
-        all.add(level, Subject::Broker(id), format!("broker {id}: {expiry}"));
+        findings.add(level, Subject::Broker(id), format!("broker {id}: {expiry}"));
     }
     for reason in &report.certificates {
         let text = format!(
             "broker {id} keeps its previous certificates because the new ones cannot be used: {reason}"
         );
-        all.add(Level::Degraded, Subject::Broker(id), text);
+        findings.add(Level::Degraded, Subject::Broker(id), text);
     }
 }
 
-fn check_replicas(id: BrokerId, report: &ProblemsDocument, all: &mut Findings) {
+fn check_replicas(id: BrokerId, report: &ProblemsDocument, findings: &mut Findings) {
     for it in &report.troubles {
         let text = format!(
             "{}-{} on broker {id}: {}",
             it.topic, it.partition, it.message
         );
-        all.add(Level::Failure, Subject::Replica(id, it.topic.clone()), text);
+        findings.add(Level::Failure, Subject::Replica(id, it.topic.clone()), text);
     }
-    if let more @ 1.. = report.total.saturating_sub(report.troubles.len() as u64) {
+    if let omitted @ 1.. = report.total.saturating_sub(report.troubles.len() as u64) {
         let text = format!(
             "broker {id} has problems in {}",
-            counted(more, "more partition")
+            pluralize(omitted, "more partition")
         );
-        all.add(Level::Failure, Subject::OtherReplicas(id), text);
+        findings.add(Level::Failure, Subject::OtherReplicas(id), text);
     }
     for records in &report.set_aside {
-        all.add(
+        findings.add(
             Level::Warning,
             Subject::SetAside(id),
             format!("broker {id}: {records}"),
@@ -303,7 +308,7 @@ pub struct LongTransactions {
 impl LongTransactions {
     /// Selects them from all partitions with an open transaction.
     #[must_use]
-    pub fn among(mut blocked: Vec<HeldBackEntry>, now_ms: i64) -> Option<Self> {
+    pub fn select(mut blocked: Vec<HeldBackEntry>, now_ms: i64) -> Option<Self> {
         let age = |it: &HeldBackEntry| now_ms.saturating_sub(it.since_ms);
         blocked.retain(|it| it.is_late || age(it) >= LONG_TRANSACTION_MS);
         blocked.sort_by_key(|it| it.since_ms);
@@ -339,9 +344,9 @@ impl LongTransactions {
             text: format!(
                 "{name} has been open in {} for {}. Consumers with read_committed cannot read {bound}{} in {bound}{}",
                 oldest.topic,
-                time(self.age_ms),
-                counted(self.blocked.iter().map(HeldBackEntry::lag).sum(), "record"),
-                counted(self.blocked.len() as u64, "partition"),
+                format_duration(self.age_ms),
+                pluralize(self.blocked.iter().map(HeldBackEntry::lag).sum(), "record"),
+                pluralize(self.blocked.len() as u64, "partition"),
             ),
         }
     }
@@ -381,10 +386,10 @@ mod tests {
     fn assert_finds(level: Level, text: &str, change: impl FnOnce(&mut ClusterSnapshot)) {
         let mut snapshot = healthy();
         change(&mut snapshot);
-        let found = snapshot.findings();
+        let findings = snapshot.findings();
         assert!(
-            matches!(&found[..], [it] if it.level == level && it.text.contains(text)),
-            "{found:?}"
+            matches!(&findings[..], [it] if it.level == level && it.text.contains(text)),
+            "{findings:?}"
         );
     }
 
@@ -447,7 +452,7 @@ mod tests {
                 is_late,
                 ..HeldBackEntry::default()
             };
-            LongTransactions::among(vec![entry], now_ms)
+            LongTransactions::select(vec![entry], now_ms)
                 .map(|it| it.finding(None, Coverage::Complete).level)
         };
         assert_eq!(level(29_999, false), None);

@@ -54,16 +54,16 @@ impl DisplayBytes {
     #[must_use]
     pub fn of(bytes: &[u8], max: usize) -> Self {
         let is_cut = bytes.len() > max;
-        let shown = &bytes[..bytes.len().min(max)];
-        let whole = match std::str::from_utf8(shown) {
+        let prefix = &bytes[..bytes.len().min(max)];
+        let valid_text = match std::str::from_utf8(prefix) {
             Ok(text) => Some(text),
             // The truncation split a multi-byte character.
             Err(error) if is_cut && error.error_len().is_none() => {
-                std::str::from_utf8(&shown[..error.valid_up_to()]).ok()
+                std::str::from_utf8(&prefix[..error.valid_up_to()]).ok()
             }
             Err(_) => None,
         };
-        match whole {
+        match valid_text {
             Some(text) => Self {
                 text: Some(text.to_owned()),
                 hex: None,
@@ -71,7 +71,7 @@ impl DisplayBytes {
             },
             None => Self {
                 text: None,
-                hex: Some(hex(shown)),
+                hex: Some(hex(prefix)),
                 is_truncated: is_cut,
             },
         }
@@ -189,14 +189,14 @@ impl Record {
 
     /// Returns the approximate size of the record in a response.
     #[must_use]
-    pub fn cost(&self) -> usize {
+    pub fn estimated_size(&self) -> usize {
         let len = |text: &Option<String>| text.as_ref().map_or(0, String::len);
         let headers = self.headers.iter();
         let headers = headers.map(|it| it.name.len() + len(&it.value) + len(&it.value_hex));
-        let own = [&self.key, &self.key_hex, &self.value, &self.value_hex];
+        let fields = [&self.key, &self.key_hex, &self.value, &self.value_hex];
         let decoded = self.key_schema.iter().chain(&self.value_schema);
         let decoded = decoded.map(|it| 100 + len(&it.json) + len(&it.error));
-        200 + own
+        200 + fields
             .into_iter()
             .map(len)
             .chain(headers)

@@ -13,7 +13,7 @@ const UNUSUAL_US: f64 = 100.0;
 
 /// Describes what happens to a batch in a stage.
 #[must_use]
-pub const fn words(stage: Stage) -> &'static str {
+pub const fn describe_stage(stage: Stage) -> &'static str {
     match stage {
         Stage::Socket => "waiting in the socket",
         Stage::Receive => "from its first byte to its last",
@@ -69,7 +69,7 @@ pub fn partition_problem(
 
 /// Formats a number with a noun in the singular or plural.
 #[must_use]
-pub fn counted(count: u64, noun: &str) -> String {
+pub fn pluralize(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", grouped(count as f64))
 }
@@ -86,7 +86,7 @@ pub struct Worst<'a> {
     /// The age of the next record to be read.
     pub behind_ms: Option<i64>,
     /// Records per second produced and consumed.
-    pub speeds: Option<(f64, f64)>,
+    pub rates: Option<(f64, f64)>,
     /// The transactional ID that blocks the partition, if it is known.
     pub transaction: Option<&'a str>,
 }
@@ -100,43 +100,46 @@ pub fn group(members: usize, worst: Option<Worst<'_>>) -> String {
             _ => "The group has no committed offsets.".to_owned(),
         };
     };
-    let place = format!(
+    let location = format!(
         "partition {} of {}",
         worst.partition,
         visible(worst.topic, NAME)
     );
-    let late = worst
-        .behind_ms
-        .map_or_else(|| "Behind".to_owned(), |ms| format!("{} behind", time(ms)));
-    let speeds = worst.speeds.map(|(come, read)| {
+    let lag_text = worst.behind_ms.map_or_else(
+        || "Behind".to_owned(),
+        |ms| format!("{} behind", format_duration(ms)),
+    );
+    let rates = worst.rates.map(|(produced, read)| {
         format!(
-            "{place} gets {} records/s, and {} are read",
-            grouped(come),
+            "{location} gets {} records/s, and {} are read",
+            grouped(produced),
             grouped(read)
         )
     });
     match worst.verdict {
         Verdict::Idle => "The group has no members and no lag.".to_owned(),
         Verdict::KeepsUp => "It keeps up.".to_owned(),
-        Verdict::NeverRead => format!("It has never read {place}."),
+        Verdict::NeverRead => format!("It has never read {location}."),
         Verdict::Blocked => match worst.transaction {
             Some(id) => format!(
-                "The group waits for transaction {} in {place}.",
+                "The group waits for transaction {} in {location}.",
                 visible(id, NAME)
             ),
-            None => format!("The group waits for an open transaction in {place}."),
+            None => format!("The group waits for an open transaction in {location}."),
         },
-        Verdict::Stuck => format!("{late}, and not advancing in {place}."),
-        Verdict::FallingBack => match speeds {
-            Some(speeds) => format!("{late} and falling further: {speeds}."),
-            None => format!("{late} and falling further in {place}."),
+        Verdict::Stuck => format!("{lag_text}, and not advancing in {location}."),
+        Verdict::FallingBack => match rates {
+            Some(rates) => format!("{lag_text} and falling further: {rates}."),
+            None => format!("{lag_text} and falling further in {location}."),
         },
         Verdict::Behind if members == 0 => {
-            format!("{late} in {place}, and the group has no members.")
+            format!("{lag_text} in {location}, and the group has no members.")
         }
-        Verdict::Behind => match worst.speeds {
-            Some((come, read)) if read > come => format!("{late} in {place}, and catching up."),
-            _ => format!("{late} in {place}."),
+        Verdict::Behind => match worst.rates {
+            Some((produced, read)) if read > produced => {
+                format!("{lag_text} in {location}, and catching up.")
+            }
+            _ => format!("{lag_text} in {location}."),
         },
     }
 }
@@ -168,18 +171,18 @@ pub fn rule(rule: Rule<'_>) -> String {
         Some(user) => visible(user, NAME),
         None => visible(rule.principal, NAME),
     };
-    let (subject, may) = match (rule.is_allowed, rule.principal) {
+    let (subject, verb) = match (rule.is_allowed, rule.principal) {
         (true, _) => (subject, "may"),
         (false, "User:*") => ("No user".to_owned(), "may"),
         (false, _) => (subject, "may never"),
     };
-    let what = match rule.operation {
+    let action = match rule.operation {
         "All" => "do everything with".to_owned(),
         "AlterConfigs" => "change the settings of".to_owned(),
         "DescribeConfigs" => "see the settings of".to_owned(),
-        operation => apart(operation),
+        operation => split_camel_case(operation),
     };
-    let with = match (rule.resource, rule.name, rule.is_prefix) {
+    let resource = match (rule.resource, rule.name, rule.is_prefix) {
         ("cluster", ..) => "the cluster".to_owned(),
         (kind, "*", false) => format!("every {kind}"),
         (kind, name, true) => format!("each {kind} that begins with {}", visible(name, NAME)),
@@ -189,11 +192,11 @@ pub fn rule(rule: Rule<'_>) -> String {
         "*" => String::new(),
         host => format!(", from {}", visible(host, NAME)),
     };
-    format!("{subject} {may} {what} {with}{from}")
+    format!("{subject} {verb} {action} {resource}{from}")
 }
 
 /// Splits a name into lowercase words: `ClusterAction` becomes `cluster action`.
-fn apart(name: &str) -> String {
+fn split_camel_case(name: &str) -> String {
     let mut words = String::new();
     for letter in name.chars() {
         if letter.is_ascii_uppercase() && !words.is_empty() {
@@ -206,7 +209,7 @@ fn apart(name: &str) -> String {
 
 /// Formats milliseconds in the most readable unit.
 #[must_use]
-pub fn time(ms: i64) -> String {
+pub fn format_duration(ms: i64) -> String {
     let ms = ms.max(0);
     let count = |count: i64, unit: &str| match count {
         1 => format!("1 {unit}"),
@@ -222,13 +225,13 @@ pub fn time(ms: i64) -> String {
 }
 
 fn medians(stages: &[StageCounts]) -> Vec<(Stage, f64)> {
-    let known = stages.iter().filter(|stage| !stage.latency.is_empty());
-    let known = known.filter_map(|counts| {
-        let stage = Stage::named(&counts.stage)?;
+    let measured = stages.iter().filter(|stage| !stage.latency.is_empty());
+    let measured = measured.filter_map(|counts| {
+        let stage = Stage::from_name(&counts.stage)?;
         let is_produce = Stage::PRODUCE.contains(&stage);
         is_produce.then(|| (stage, counts.latency.quantile(0.5) as f64 / 1e3))
     });
-    known.collect()
+    measured.collect()
 }
 
 /// Describes producer latency and its largest stages, compared with a named baseline period.
@@ -241,7 +244,7 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
         Some(band) => band.stages().collect(),
         None => medians(&document.stages),
     };
-    largest.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    largest.sort_by(|(_, left), (_, other)| other.total_cmp(left));
     let sum: f64 = largest.iter().map(|(_, us)| us).sum();
     let percent = |part: f64| format!("{:.0} %", 100.0 * part / sum.max(f64::MIN_POSITIVE));
     let where_to = match largest.as_slice() {
@@ -252,9 +255,9 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
                 percent(*median)
             )
         }
-        [(one, first), (other, second), ..] => format!(
+        [(left, first), (other, second), ..] => format!(
             "The {} stage takes {} of that, and {} {}.",
-            one.name(),
+            left.name(),
             percent(*first),
             other.name(),
             percent(*second)
@@ -265,20 +268,24 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
         "A batch is acknowledged after {} in the median. {where_to}",
         micros(total)
     );
-    let compared = before.and_then(|(when, before)| Some((when, before.median_us()?)));
+    let compared = before.and_then(|(period, before)| Some((period, before.median_us()?)));
     match compared {
-        Some((when, usual)) if total > 2.0 * usual && total - usual > UNUSUAL_US => {
+        Some((period, baseline)) if total > 2.0 * baseline && total - baseline > UNUSUAL_US => {
             format!(
-                "{sentence} That is unusual: {when} it was {}.",
-                micros(usual)
+                "{sentence} That is unusual: {period} it was {}.",
+                micros(baseline)
             )
         }
-        Some((when, usual)) => format!("{sentence} {} it was {}.", capital(when), micros(usual)),
+        Some((period, baseline)) => format!(
+            "{sentence} {} it was {}.",
+            capitalize(period),
+            micros(baseline)
+        ),
         None => sentence,
     }
 }
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters
         .next()
@@ -316,9 +323,9 @@ mod tests {
             sentence,
             "A batch is acknowledged after 1.06 ms in the median. The device stage takes 99 % of that."
         );
-        let usual = stages(&[(Stage::Device, 900)]);
+        let baseline = stages(&[(Stage::Device, 900)]);
         assert!(
-            latency(&now, Some(("since the start", &usual)))
+            latency(&now, Some(("since the start", &baseline)))
                 .ends_with(" Since the start it was 900 \u{b5}s.")
         );
         let quick = stages(&[(Stage::Device, 200)]);
@@ -345,12 +352,12 @@ mod tests {
 
     #[test]
     fn a_group_is_described_by_its_worst_partition() {
-        let worst = |verdict, speeds| Worst {
+        let worst = |verdict, rates| Worst {
             topic: "orders",
             partition: 3,
             verdict,
             behind_ms: Some(720_000),
-            speeds,
+            rates,
             transaction: None,
         };
         assert_eq!(
@@ -383,7 +390,7 @@ mod tests {
             host: "*",
         };
         assert_eq!(rule(read), "alice may read topic orders");
-        let never = Rule {
+        let deny_rule = Rule {
             principal: "User:*",
             is_allowed: false,
             operation: "AlterConfigs",
@@ -393,7 +400,7 @@ mod tests {
             ..read
         };
         assert_eq!(
-            rule(never),
+            rule(deny_rule),
             "No user may change the settings of each topic that begins with pay, from 10.0.0.0/8"
         );
     }

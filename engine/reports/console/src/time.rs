@@ -16,16 +16,16 @@ const UNITS: [(&str, i64); 5] = [
 /// # Errors
 /// A user-facing message if the text is not a time.
 pub fn parse(text: &str, now: i64) -> Result<i64, String> {
-    let known = text.parse().ok();
-    let known = known.or_else(|| Some(now.saturating_sub(ago(text)?)));
-    known.or_else(|| date(text)).ok_or_else(|| {
+    let parsed = text.parse().ok();
+    let parsed = parsed.or_else(|| Some(now.saturating_sub(parse_duration(text)?)));
+    parsed.or_else(|| parse_date(text)).ok_or_else(|| {
         format!(
             "`{text}` is not a valid time: use milliseconds since 1970, 2026-12-21T13:22:00Z, or a duration such as 15m"
         )
     })
 }
 
-fn ago(text: &str) -> Option<i64> {
+fn parse_duration(text: &str) -> Option<i64> {
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
     let (_, millis) = UNITS.iter().find(|(name, _)| *name == unit)?;
     let number: i64 = text[..text.len() - unit.len()].parse().ok()?;
@@ -33,7 +33,7 @@ fn ago(text: &str) -> Option<i64> {
 }
 
 /// Parses RFC 3339. A space may replace the `T`, and a missing zone means UTC.
-fn date(text: &str) -> Option<i64> {
+fn parse_date(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', 't', ' '])?;
     let mut date = date.split('-');
     let mut part = |min, max| number(date.next()?, min, max);

@@ -72,7 +72,7 @@ impl Sample {
     }
 
     const fn keeps_up(&self) -> bool {
-        matches!(self.behind_ms, Some(behind) if behind < KEEPS_UP_MS)
+        matches!(self.behind_ms, Some(lag_ms) if lag_ms < KEEPS_UP_MS)
     }
 }
 
@@ -98,18 +98,18 @@ pub fn classify(samples: &[Sample], has_members: bool) -> Verdict {
     }
     let pairs = || samples.iter().zip(samples.iter().skip(1));
     // A group without members is not stuck just because it does not commit.
-    if !has_members && pairs().all(|(one, next)| one.committed == next.committed) {
+    if !has_members && pairs().all(|(previous, next)| previous.committed == next.committed) {
         return Verdict::Behind;
     }
     let is_known = samples.len() >= SAMPLES;
     if is_known
-        && pairs().all(|(one, next)| {
-            one.committed == next.committed && one.end > now.committed.unwrap_or(0)
+        && pairs().all(|(previous, next)| {
+            previous.committed == next.committed && previous.end > now.committed.unwrap_or(0)
         })
     {
         return Verdict::Stuck;
     }
-    if is_known && pairs().all(|(one, next)| next.lag() > one.lag()) {
+    if is_known && pairs().all(|(previous, next)| next.lag() > previous.lag()) {
         return Verdict::FallingBack;
     }
     Verdict::Behind
@@ -117,7 +117,7 @@ pub fn classify(samples: &[Sample], has_members: bool) -> Verdict {
 
 /// Returns the records per second produced and consumed between the first and last sample.
 #[must_use]
-pub fn speeds(samples: &[Sample]) -> Option<(f64, f64)> {
+pub fn rates(samples: &[Sample]) -> Option<(f64, f64)> {
     let (first, last) = (samples.first()?, samples.last()?);
     let millis = last.at - first.at;
     let read = last.committed?.saturating_sub(first.committed?);
@@ -130,13 +130,13 @@ mod tests {
     use super::*;
 
     fn samples(rows: &[(u64, u64, i64)]) -> Vec<Sample> {
-        let check = |(at, (committed, end, behind)): (usize, &(u64, u64, i64))| Sample {
+        let check = |(at, (committed, end, lag_ms)): (usize, &(u64, u64, i64))| Sample {
             at: at as i64 * 2_000,
             committed: Some(*committed),
             start: 0,
             stable_end: *end,
             end: *end,
-            behind_ms: Some(*behind),
+            behind_ms: Some(*lag_ms),
         };
         rows.iter().enumerate().map(check).collect()
     }
@@ -188,7 +188,7 @@ mod tests {
             waiting[0].stable_end = stable_end;
             assert_eq!((classify(&waiting, true), waiting[0].lag()), (verdict, 101));
         }
-        let never = Sample {
+        let uncommitted = Sample {
             at: 0,
             committed: None,
             start: 2,
@@ -196,14 +196,14 @@ mod tests {
             end: 7,
             behind_ms: None,
         };
-        assert_eq!(classify(&[never], true), Verdict::NeverRead);
-        assert_eq!(never.lag(), 5);
+        assert_eq!(classify(&[uncommitted], true), Verdict::NeverRead);
+        assert_eq!(uncommitted.lag(), 5);
     }
 
     #[test]
     fn rates_are_computed_between_two_samples() {
         let recent_samples = samples(&[(0, 100, 1), (4_000, 5_700, 1), (8_000, 22_900, 1)]);
-        assert_eq!(speeds(&recent_samples), Some((5_700.0, 2_000.0)));
-        assert_eq!(speeds(&recent_samples[..1]), None);
+        assert_eq!(rates(&recent_samples), Some((5_700.0, 2_000.0)));
+        assert_eq!(rates(&recent_samples[..1]), None);
     }
 }

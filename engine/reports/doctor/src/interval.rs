@@ -83,7 +83,7 @@ impl Interval {
         }
         let micros = after.uptime_us - before.uptime_us;
         let quotas = after.throttled_ms_ago.iter();
-        let quotas = quotas.filter(|(_, ago)| **ago < micros / 1000);
+        let quotas = quotas.filter(|(_, age_ms)| **age_ms < micros / 1000);
         let mut interval = Self {
             broker,
             seconds: micros as f64 / 1e6,
@@ -113,8 +113,8 @@ impl Interval {
 
     fn add_clients(&mut self, before: &BrokerSample, after: &BrokerSample) {
         for now in &after.connections {
-            if let Some(then) = before.connections.iter().find(|it| it.peer == now.peer) {
-                let unsent_bytes = now.unsent_bytes.min(then.unsent_bytes);
+            if let Some(previous) = before.connections.iter().find(|it| it.peer == now.peer) {
+                let unsent_bytes = now.unsent_bytes.min(previous.unsent_bytes);
                 self.connections.push(ConnectionEntry {
                     unsent_bytes,
                     ..now.clone()
@@ -122,10 +122,12 @@ impl Interval {
             }
         }
         let id = |it: &HeldBackEntry| (it.producer_id, it.since_ms);
-        let open = after
-            .transactions
-            .iter()
-            .filter(|now| before.transactions.iter().any(|then| id(then) == id(now)));
+        let open = after.transactions.iter().filter(|now| {
+            before
+                .transactions
+                .iter()
+                .any(|previous| id(previous) == id(now))
+        });
         self.transactions = open.cloned().collect();
         let earlier: BTreeMap<_, _> = before
             .commits
@@ -154,11 +156,11 @@ impl Interval {
             .collect();
         self.partitions
             .extend(after.partitions.iter().filter_map(|now| {
-                let then = earlier.get(&(&now.topic, now.partition))?;
+                let previous = earlier.get(&(&now.topic, now.partition))?;
                 let interval = PartitionInterval {
-                    produced_bytes: now.bytes.checked_sub(then.bytes)?,
-                    consumed_bytes: now.consumed.checked_sub(then.consumed)?,
-                    offsets: then.end?..now.end?,
+                    produced_bytes: now.bytes.checked_sub(previous.bytes)?,
+                    consumed_bytes: now.consumed.checked_sub(previous.consumed)?,
+                    offsets: previous.end?..now.end?,
                 };
                 Some((
                     PartitionKey {
@@ -232,13 +234,13 @@ impl Interval {
 }
 
 fn add_increase(
-    all: &mut BTreeMap<String, u64>,
+    totals: &mut BTreeMap<String, u64>,
     before: &BTreeMap<String, u64>,
     after: &BTreeMap<String, u64>,
     combine: fn(u64, u64) -> u64,
 ) {
     for (name, count) in after {
-        let total = all.entry(name.clone()).or_default();
+        let total = totals.entry(name.clone()).or_default();
         *total = combine(
             *total,
             count.saturating_sub(*before.get(name).unwrap_or(&0)),

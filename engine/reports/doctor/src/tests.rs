@@ -163,7 +163,7 @@ fn the_counters_of_the_host_are_evaluated() {
 
 #[test]
 fn only_throttling_during_the_observation_is_reported() {
-    let throttled = |ago| [("producer_byte_rate".to_owned(), ago)].into();
+    let throttled = |age_ms| [("producer_byte_rate".to_owned(), age_ms)].into();
     check(&[Quota], |it| it.throttled_ms_ago = throttled(500));
     check(&[], |it| it.throttled_ms_ago = throttled(1500));
 }
@@ -189,7 +189,7 @@ fn requests_that_never_wait_are_not_in_lockstep() {
 }
 
 #[test]
-fn a_slow_cluster_is_not_called_healthy() {
+fn a_slow_cluster_is_not_reported_as_healthy() {
     check_all_shards(&[UnexplainedLatency], |it| it.ack_us += 1 << 28);
 }
 
@@ -355,14 +355,16 @@ fn lag_that_the_commit_interval_explains_is_not_reported() {
 
 #[test]
 fn wasted_work_and_failures_are_reported() {
-    let one = |name: &str, count| [(name.to_owned(), count)].into();
+    let single_entry = |name: &str, count| [(name.to_owned(), count)].into();
     check(&[RejectedRequests], |it| {
-        it.shards[0].errors = one("failed logins", 50)
+        it.shards[0].errors = single_entry("failed logins", 50)
     });
     check(&[RequestStorm], |it| {
-        it.shards[0].requests = one("Fetch", 5_000)
+        it.shards[0].requests = single_entry("Fetch", 5_000)
     });
-    check(&[], |it| it.shards[0].requests = one("Metadata", 5_000));
+    check(&[], |it| {
+        it.shards[0].requests = single_entry("Metadata", 5_000)
+    });
     check(&[FullDisk], |it| it.shards[0].full_partitions = 1);
     check(&[UnavailableBroker], |it| it.leaderless = [(2, 4)].into());
     check_all_shards(&[ConnectionChurn], |it| it.connections = 1);

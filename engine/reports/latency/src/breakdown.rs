@@ -179,17 +179,17 @@ impl Breakdown {
     /// Returns the writes between two ranks, given in thousandths. A bucket that is partly inside
     /// contributes in proportion.
     fn band(&self, name: &str, from: u64, to: u64) -> Option<Band> {
-        let all: u64 = self.0.iter().map(|(_, sums)| sums.count).sum();
-        let first = all.saturating_mul(from) / 1000;
-        let end = all.saturating_mul(to).div_ceil(1000);
+        let total_count: u64 = self.0.iter().map(|(_, sums)| sums.count).sum();
+        let first = total_count.saturating_mul(from) / 1000;
+        let end = total_count.saturating_mul(to).div_ceil(1000);
         let count = Some(end - first).filter(|count| *count > 0)?;
-        let (mut below, mut stages_us) = (0, [0.0; Stage::PRODUCE.len()]);
+        let (mut cumulative, mut stages_us) = (0, [0.0; Stage::PRODUCE.len()]);
         for (_, sums) in &self.0 {
-            let inside = (below + sums.count)
+            let overlap = (cumulative + sums.count)
                 .min(end)
-                .saturating_sub(below.max(first));
-            below += sums.count;
-            let weight = inside as f64 / sums.count.max(1) as f64 / count as f64;
+                .saturating_sub(cumulative.max(first));
+            cumulative += sums.count;
+            let weight = overlap as f64 / sums.count.max(1) as f64 / count as f64;
             for (us, nanos) in stages_us.iter_mut().zip(sums.stages_ns) {
                 *us += weight * nanos as f64 / 1e3;
             }
@@ -253,10 +253,10 @@ impl fmt::Display for Breakdown {
 mod tests {
     use super::*;
 
-    const USUAL: StageNanos = [400, 600, 1_000, 2_000, 90_000, 5_000, 1_000];
+    const TYPICAL: StageNanos = [400, 600, 1_000, 2_000, 90_000, 5_000, 1_000];
     const SLOW_FOLLOWER: StageNanos = [400, 600, 1_000, 2_000, 90_000, 9_905_000, 1_000];
 
-    fn of(writes: &[(usize, StageNanos)]) -> Breakdown {
+    fn breakdown_of(writes: &[(usize, StageNanos)]) -> Breakdown {
         let mut recorder = BreakdownRecorder::default();
         for (times, stages) in writes {
             (0..*times).for_each(|_| recorder.record(stages.iter().sum(), *stages));
@@ -266,8 +266,8 @@ mod tests {
 
     #[test]
     fn the_tail_can_have_another_cause_than_the_median() {
-        let all = of(&[(995, USUAL), (5, SLOW_FOLLOWER)]);
-        let bands = all.bands().into_iter();
+        let breakdown = breakdown_of(&[(995, TYPICAL), (5, SLOW_FOLLOWER)]);
+        let bands = breakdown.bands().into_iter();
         let bands = bands.map(|it| (it.count, it.total_us.round(), it.largest().0));
         let expected = [
             (100, 100.0, Stage::Device),
@@ -275,14 +275,14 @@ mod tests {
             (1, 10_000.0, Stage::Replicate),
         ];
         assert_eq!(bands.collect::<Vec<_>>(), expected);
-        assert_eq!(of(&[]).bands(), []);
-        assert_eq!(of(&[(1, USUAL)]).bands().len(), 3);
+        assert_eq!(breakdown_of(&[]).bands(), []);
+        assert_eq!(breakdown_of(&[(1, TYPICAL)]).bands().len(), 3);
     }
 
     #[test]
     fn json_keeps_the_six_stages_of_earlier_releases() {
-        let all = of(&[(1, [3_000, 1_000, 0, 0, 8_000, 0, 0])]);
-        let json = serde_json::to_string(&(&all, all.bands())).unwrap();
+        let breakdown = breakdown_of(&[(1, [3_000, 1_000, 0, 0, 8_000, 0, 0])]);
+        let json = serde_json::to_string(&(&breakdown, breakdown.bands())).unwrap();
         assert!(
             json.contains(r#""stages_ns":[4000,0,0,8000,0,0]"#),
             "{json}"
@@ -292,8 +292,8 @@ mod tests {
             "{json}"
         );
         let parse = |json: &str| serde_json::from_str::<(Breakdown, Vec<Band>)>(json).unwrap();
-        assert_eq!(parse(&json), (all.clone(), all.bands()));
-        let earlier = of(&[(1, [0, 4_000, 0, 0, 8_000, 0, 0])]);
+        assert_eq!(parse(&json), (breakdown.clone(), breakdown.bands()));
+        let earlier = breakdown_of(&[(1, [0, 4_000, 0, 0, 8_000, 0, 0])]);
         assert_eq!(
             parse(&json.replace("socket", "unknown")),
             (earlier.clone(), earlier.bands())
@@ -302,14 +302,14 @@ mod tests {
 
     #[test]
     fn breakdowns_add_and_subtract_exactly() {
-        let (one, other) = (
-            of(&[(3, SLOW_FOLLOWER)]),
-            of(&[(7, USUAL), (1, SLOW_FOLLOWER)]),
+        let (first, other) = (
+            breakdown_of(&[(3, SLOW_FOLLOWER)]),
+            breakdown_of(&[(7, TYPICAL), (1, SLOW_FOLLOWER)]),
         );
-        let mut both = one.clone();
-        both.merge(&other);
-        assert_eq!(both, of(&[(7, USUAL), (4, SLOW_FOLLOWER)]));
-        assert_eq!(both.since(&other), one);
-        assert_eq!(one.since(&both), of(&[]));
+        let mut merged = first.clone();
+        merged.merge(&other);
+        assert_eq!(merged, breakdown_of(&[(7, TYPICAL), (4, SLOW_FOLLOWER)]));
+        assert_eq!(merged.since(&other), first);
+        assert_eq!(first.since(&merged), breakdown_of(&[]));
     }
 }

@@ -19,7 +19,7 @@ const BOTTOM: f64 = 42.0;
 pub const COLOURS: usize = 7;
 
 /// Maximum points with a tooltip per line. More would overlap.
-const MAX_HINTS: usize = 150;
+const MAX_TOOLTIPS: usize = 150;
 
 /// Round grid steps, as multiples of a power of ten.
 const ROUND_STEPS: [f64; 3] = [1.0, 2.0, 5.0];
@@ -97,24 +97,24 @@ impl Chart {
             escape(self.x.title)
         );
         for at in y.ticks() {
-            let height = y.place(at);
+            let y_position = y.position(at);
             let right = WIDTH - RIGHT;
             let _ = write!(
                 out,
-                "<path class=\"grid\" d=\"M{LEFT} {height:.1}H{right}\"/>\
+                "<path class=\"grid\" d=\"M{LEFT} {y_position:.1}H{right}\"/>\
                  <text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",
                 LEFT - 8.0,
-                height + 4.0,
+                y_position + 4.0,
                 escape(&(self.y.label)(at))
             );
         }
         for at in x.ticks() {
-            let along = x.place(at);
+            let x_position = x.position(at);
             let bottom = HEIGHT - BOTTOM;
             let _ = write!(
                 out,
-                "<path class=\"grid\" d=\"M{along:.1} {TOP}V{bottom}\"/>\
-                 <text x=\"{along:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>",
+                "<path class=\"grid\" d=\"M{x_position:.1} {TOP}V{bottom}\"/>\
+                 <text x=\"{x_position:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>",
                 bottom + 17.0,
                 escape(&(self.x.label)(at))
             );
@@ -148,18 +148,23 @@ impl Chart {
     }
 
     fn draw(&self, line: &Line, x: Span, y: Span, out: &mut String) {
-        let shown: Vec<_> = self.shown(line).collect();
+        let points: Vec<_> = self.visible_points(line).collect();
         let mut path = String::new();
-        for (number, &(along, up)) in shown.iter().enumerate() {
+        for (number, &(x_value, y_value)) in points.iter().enumerate() {
             let command = if number == 0 { 'M' } else { 'L' };
-            let _ = write!(path, "{command}{:.1} {:.1}", x.place(along), y.place(up));
+            let _ = write!(
+                path,
+                "{command}{:.1} {:.1}",
+                x.position(x_value),
+                y.position(y_value)
+            );
         }
         let _ = write!(out, "<path class=\"{}\" d=\"{path}\"/>", class(line));
-        let every = shown.len().div_ceil(MAX_HINTS).max(1);
-        for (number, &(along, up)) in shown.iter().enumerate().step_by(every) {
-            if shown.len() == 1 && number == 0 {
+        let stride = points.len().div_ceil(MAX_TOOLTIPS).max(1);
+        for (number, &(x_value, y_value)) in points.iter().enumerate().step_by(stride) {
+            if points.len() == 1 && number == 0 {
                 let colour = line.colour % COLOURS;
-                let (x, y) = (x.place(along), y.place(up));
+                let (x, y) = (x.position(x_value), y.position(y_value));
                 let _ = write!(
                     out,
                     "<circle class=\"dot f{colour}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"4\"/>"
@@ -168,27 +173,33 @@ impl Chart {
             let _ = write!(
                 out,
                 "<circle class=\"hit\" cx=\"{:.1}\" cy=\"{:.1}\" r=\"6\"><title>{}: {} at {}</title></circle>",
-                x.place(along),
-                y.place(up),
+                x.position(x_value),
+                y.position(y_value),
                 escape(&line.name),
-                escape(&(self.y.label)(up)),
-                escape(&(self.x.label)(along))
+                escape(&(self.y.label)(y_value)),
+                escape(&(self.x.label)(x_value))
             );
         }
     }
 
-    fn shown<'a>(&self, line: &'a Line) -> impl Iterator<Item = (f64, f64)> + Clone + use<'a> {
+    fn visible_points<'a>(
+        &self,
+        line: &'a Line,
+    ) -> impl Iterator<Item = (f64, f64)> + Clone + use<'a> {
         let (x, y) = (self.x.scale, self.y.scale);
         let points = line.points.iter().copied();
-        points.filter(move |&(along, up)| x.can_place(along) && y.can_place(up))
+        points.filter(move |&(x_value, y_value)| x.can_plot(x_value) && y.can_plot(y_value))
     }
 
     fn spans(&self) -> Option<(Span, Span)> {
-        let points = || self.lines.iter().flat_map(|line| self.shown(line));
-        let x = Span::of(self.x.scale, points().map(|(along, _)| along))?;
-        let y = Span::of(self.y.scale, points().map(|(_, up)| up))?;
+        let points = || self.lines.iter().flat_map(|line| self.visible_points(line));
+        let x = Span::of(self.x.scale, points().map(|(x_value, _)| x_value))?;
+        let y = Span::of(self.y.scale, points().map(|(_, y_value)| y_value))?;
         let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
-        Some((x.onto(LEFT, right), y.rounded().onto(bottom, TOP)))
+        Some((
+            x.with_extent(LEFT, right),
+            y.rounded().with_extent(bottom, TOP),
+        ))
     }
 }
 
@@ -202,7 +213,7 @@ fn class(line: &Line) -> String {
 }
 
 impl Scale {
-    fn can_place(self, value: f64) -> bool {
+    fn can_plot(self, value: f64) -> bool {
         value.is_finite() && (self == Self::Linear || value > 0.0)
     }
 }
@@ -249,11 +260,14 @@ impl Span {
             Scale::Log => {
                 let magnitude = |value: f64| 10_f64.powf(value.log10().floor());
                 let (low, high) = (magnitude(self.low), magnitude(self.high));
-                let below = ROUND_STEPS.iter().rev().map(|step| step * low);
-                let above = ROUND_STEPS.iter().chain(&[10.0]).map(|step| step * high);
+                let lower_bounds = ROUND_STEPS.iter().rev().map(|step| step * low);
+                let upper_bounds = ROUND_STEPS.iter().chain(&[10.0]).map(|step| step * high);
                 Self {
-                    low: below.into_iter().find(|at| *at <= self.low).unwrap_or(low),
-                    high: above
+                    low: lower_bounds
+                        .into_iter()
+                        .find(|at| *at <= self.low)
+                        .unwrap_or(low),
+                    high: upper_bounds
                         .into_iter()
                         .find(|at| *at >= self.high)
                         .unwrap_or(high * 10.0),
@@ -263,11 +277,11 @@ impl Span {
         }
     }
 
-    fn onto(self, from: f64, to: f64) -> Self {
+    fn with_extent(self, from: f64, to: f64) -> Self {
         Self { from, to, ..self }
     }
 
-    fn place(&self, value: f64) -> f64 {
+    fn position(&self, value: f64) -> f64 {
         let share = match self.scale {
             Scale::Linear => (value - self.low) / (self.high - self.low),
             Scale::Log => (value / self.low).ln() / (self.high / self.low).ln(),
@@ -285,9 +299,10 @@ impl Span {
                     .collect()
             }
             Scale::Log => {
-                let all = (1..=ROUND_STEPS.len()).rev();
-                let mut all = all.map(|steps| self.round_values(&ROUND_STEPS[..steps]));
-                let fitting = all.find(|ticks| ticks.len() <= MAX_TICKS);
+                let candidates = (1..=ROUND_STEPS.len()).rev();
+                let mut candidates =
+                    candidates.map(|steps| self.round_values(&ROUND_STEPS[..steps]));
+                let fitting = candidates.find(|ticks| ticks.len() <= MAX_TICKS);
                 fitting.unwrap_or_else(|| self.round_values(&ROUND_STEPS[..1]))
             }
         }
@@ -297,25 +312,26 @@ impl Span {
     fn round_values(&self, steps: &[f64]) -> Vec<f64> {
         let first = self.low.log10().floor() as i32;
         let last = self.high.log10().ceil() as i32;
-        let all = (first..=last)
+        let values = (first..=last)
             .flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
-        let slack = 1.0 + 1e-9;
-        all.filter(|at| *at * slack >= self.low && *at <= self.high * slack)
+        let tolerance = 1.0 + 1e-9;
+        values
+            .filter(|at| *at * tolerance >= self.low && *at <= self.high * tolerance)
             .collect()
     }
 }
 
 /// Returns a round grid step of at least a sixth of a linear axis.
 fn linear_step(high: f64) -> f64 {
-    let rough = high / 6.0;
-    let magnitude = 10_f64.powf(rough.log10().floor());
+    let raw_step = high / 6.0;
+    let magnitude = 10_f64.powf(raw_step.log10().floor());
     let steps = ROUND_STEPS
         .iter()
         .chain(&[10.0])
         .map(|step| step * magnitude);
     steps
         .into_iter()
-        .find(|step| *step >= rough * (1.0 - 1e-9))
+        .find(|step| *step >= raw_step * (1.0 - 1e-9))
         .unwrap_or(magnitude * 10.0)
 }
 
@@ -325,23 +341,23 @@ mod tests {
 
     fn span(scale: Scale, values: &[f64]) -> Span {
         let span = Span::of(scale, values.iter().copied()).expect("there are values");
-        span.rounded().onto(0.0, 100.0)
+        span.rounded().with_extent(0.0, 100.0)
     }
 
     #[test]
     fn linear_axes_span_zero_to_a_round_number() {
         let span = span(Scale::Linear, &[38.0, 87.0]);
         assert_eq!(span.ticks(), [0.0, 20.0, 40.0, 60.0, 80.0, 100.0]);
-        assert_eq!(span.place(50.0), 50.0);
+        assert_eq!(span.position(50.0), 50.0);
     }
 
     #[test]
-    fn logarithmic_axes_keep_their_values_inside() {
+    fn logarithmic_axes_contain_all_values() {
         let span = span(Scale::Log, &[130.0, 4_900.0]);
         assert_eq!((span.low, span.high), (100.0, 5_000.0));
         let ticks: Vec<f64> = span.ticks().iter().map(|at| at.round()).collect();
         assert_eq!(ticks, [100.0, 200.0, 500.0, 1_000.0, 2_000.0, 5_000.0]);
-        assert!(span.place(130.0) > 0.0 && span.place(4_900.0) < 100.0);
+        assert!(span.position(130.0) > 0.0 && span.position(4_900.0) < 100.0);
         let odds = self::span(Scale::Log, &[1.0, 50_000.0]);
         assert!(odds.ticks().contains(&2.0), "the median has a line");
         let wide = self::span(Scale::Log, &[1.0, 1e6]);
@@ -352,10 +368,10 @@ mod tests {
     fn equal_values_still_have_an_axis() {
         for scale in [Scale::Linear, Scale::Log] {
             let span = span(scale, &[7.0]);
-            assert!(span.place(7.0).is_finite());
+            assert!(span.position(7.0).is_finite());
             assert!(span.ticks().len() >= 2, "{scale:?}: {:?}", span.ticks());
         }
-        assert!(span(Scale::Linear, &[0.0]).place(0.0).is_finite());
+        assert!(span(Scale::Linear, &[0.0]).position(0.0).is_finite());
     }
 
     #[test]
@@ -381,10 +397,10 @@ mod tests {
         assert!(svg.contains("class=\"mark s1\""), "colours begin anew");
         assert_eq!(svg.matches("<title>").count(), 2);
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
-        let nothing = Chart {
+        let empty = Chart {
             lines: Vec::new(),
             ..chart
         };
-        assert_eq!(nothing.render(), "");
+        assert_eq!(empty.render(), "");
     }
 }

@@ -9,7 +9,7 @@ use crate::display::{age, visible};
 use crate::otlp::ClientMetric;
 
 /// Maximum characters of a name in the table.
-const SHOWN: usize = 40;
+const MAX_NAME_CHARS: usize = 40;
 
 /// The clients that report metrics to a broker. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -88,19 +88,19 @@ const DELAY_SOURCES: [(&str, &[&str]); 6] = [
 impl ClientEntry {
     /// Returns the largest value among the metrics with these names, in milliseconds.
     fn longest(&self, names: &[&str]) -> Option<f64> {
-        let is_meant = |metric: &&ClientMetric| {
+        let is_match = |metric: &&ClientMetric| {
             let name = metric.name.strip_prefix("org.apache.kafka.");
             names.contains(&name.unwrap_or(&metric.name))
         };
-        let values = self.metrics.iter().filter(is_meant);
+        let values = self.metrics.iter().filter(is_match);
         values.map(|metric| metric.value).reduce(f64::max)
     }
 
     /// Returns the reported delay of a produced record: queue, request and throttle time.
     #[must_use]
-    pub fn slowness_ms(&self) -> f64 {
-        let of = |at: usize| self.longest(DELAY_SOURCES[at].1).unwrap_or(0.0);
-        of(0) + of(1) + of(2)
+    pub fn delay_ms(&self) -> f64 {
+        let source_ms = |at: usize| self.longest(DELAY_SOURCES[at].1).unwrap_or(0.0);
+        source_ms(0) + source_ms(1) + source_ms(2)
     }
 }
 
@@ -126,14 +126,15 @@ impl fmt::Display for ClientsDocument {
                     None => write!(f, " {:>10}", "-")?,
                 }
             }
-            let named = |name: &Option<String>| visible(name.as_deref().unwrap_or("-"), SHOWN);
+            let display_name =
+                |name: &Option<String>| visible(name.as_deref().unwrap_or("-"), MAX_NAME_CHARS);
             writeln!(
                 f,
                 "  {:<21}  {}, {} {}",
                 client.peer,
-                named(&client.client_id),
-                named(&client.software),
-                named(&client.software_version),
+                display_name(&client.client_id),
+                display_name(&client.software),
+                display_name(&client.software_version),
             )?;
         }
         match self.broker_us {
@@ -169,7 +170,7 @@ mod tests {
             ],
             ..ClientEntry::default()
         };
-        assert!((client.slowness_ms() - 9.25).abs() < 1e-9);
+        assert!((client.delay_ms() - 9.25).abs() < 1e-9);
         let document = ClientsDocument {
             version: 1,
             broker_us: Some(1_500.0),

@@ -27,21 +27,31 @@ impl Comparison {
     /// Compares two reports, which may come from different releases.
     #[must_use]
     pub fn new(before: &Document, after: &Document) -> Self {
-        let mut both = before.clone();
-        both.merge(after);
+        let mut merged = before.clone();
+        merged.merge(after);
         let row = |(name, _): (&str, _)| {
-            let summary = |of| rows(of).find(|it| it.0 == name).map(|it| it.1.summary());
+            let summary = |document| {
+                rows(document)
+                    .find(|it| it.0 == name)
+                    .map(|it| it.1.summary())
+            };
             Row {
                 name: visible(name, 40),
                 before: summary(before),
                 after: summary(after),
             }
         };
-        let scope = |of: &Document| format!("{}\n{}", visible(&of.heading(), 400), of.brokers);
+        let scope = |document: &Document| {
+            format!(
+                "{}\n{}",
+                visible(&document.heading(), 400),
+                document.brokers
+            )
+        };
         Self {
             before: scope(before),
             after: scope(after),
-            rows: rows(&both).map(row).collect(),
+            rows: rows(&merged).map(row).collect(),
         }
     }
 }

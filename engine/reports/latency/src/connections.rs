@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::display::{age, size, visible};
 
 /// Maximum characters of a name in the table.
-const SHOWN: usize = 40;
+const MAX_NAME_CHARS: usize = 40;
 
 /// The connections of a broker, busiest first. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ impl ConnectionEntry {
     fn name(&self) -> String {
         match (self.broker, &self.client_id) {
             (Some(broker), _) => format!("(broker {broker})"),
-            (None, Some(id)) => visible(id, SHOWN),
+            (None, Some(id)) => visible(id, MAX_NAME_CHARS),
             (None, None) => "-".to_owned(),
         }
     }
@@ -80,9 +80,13 @@ impl ConnectionEntry {
     fn software(&self) -> String {
         match (&self.software, &self.software_version) {
             (Some(name), Some(version)) => {
-                format!("{} {}", visible(name, SHOWN), visible(version, SHOWN))
+                format!(
+                    "{} {}",
+                    visible(name, MAX_NAME_CHARS),
+                    visible(version, MAX_NAME_CHARS)
+                )
             }
-            (Some(name), None) => visible(name, SHOWN),
+            (Some(name), None) => visible(name, MAX_NAME_CHARS),
             _ => "-".to_owned(),
         }
     }
@@ -101,7 +105,7 @@ impl ConnectionEntry {
             size(self.bytes_out_per_second),
             self.name(),
             self.software(),
-            group.map_or_else(|| "-".to_owned(), |group| visible(group, SHOWN)),
+            group.map_or_else(|| "-".to_owned(), |group| visible(group, MAX_NAME_CHARS)),
         ]
     }
 }
@@ -113,7 +117,7 @@ const COLUMNS: [&str; 12] = [
 ];
 
 /// The numeric columns, which are right-aligned.
-const NUMBERS: std::ops::Range<usize> = 2..9;
+const NUMERIC_COLUMNS: std::ops::Range<usize> = 2..9;
 
 /// Formats the connections as a text table.
 impl fmt::Display for ConnectionsDocument {
@@ -129,7 +133,7 @@ impl fmt::Display for ConnectionsDocument {
         for row in &rows {
             let mut line = String::new();
             for (column, (cell, width)) in row.iter().zip(widths).enumerate() {
-                line += &match NUMBERS.contains(&column) {
+                line += &match NUMERIC_COLUMNS.contains(&column) {
                     true => format!("{cell:>width$}  "),
                     false => format!("{cell:<width$}  "),
                 };
@@ -139,7 +143,7 @@ impl fmt::Display for ConnectionsDocument {
         let left_out = self.total.saturating_sub(self.connections.len() as u64);
         match left_out {
             0 => Ok(()),
-            more => writeln!(f, "and {more} more"),
+            omitted => writeln!(f, "and {omitted} more"),
         }
     }
 }

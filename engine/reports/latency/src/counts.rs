@@ -65,21 +65,21 @@ impl Counts {
     /// Adds the counts of another shard or period.
     pub fn merge(&mut self, other: &Self) {
         self.sum_ns = self.sum_ns.saturating_add(other.sum_ns);
-        let (mine, theirs) = (std::mem::take(&mut self.counts), &other.counts);
-        let (mut mine, mut theirs) = (mine.into_iter().peekable(), theirs.iter().peekable());
+        let (left, right) = (std::mem::take(&mut self.counts), &other.counts);
+        let (mut left, mut right) = (left.into_iter().peekable(), right.iter().peekable());
         loop {
-            let next = match (mine.peek().copied(), theirs.peek().copied().copied()) {
+            let next = match (left.peek().copied(), right.peek().copied().copied()) {
                 (Some(a), Some(b)) if a.0 == b.0 => {
-                    mine.next();
-                    theirs.next();
+                    left.next();
+                    right.next();
                     (a.0, a.1.saturating_add(b.1))
                 }
                 (Some(a), b) if b.is_none_or(|b| a.0 < b.0) => {
-                    mine.next();
+                    left.next();
                     a
                 }
                 (_, Some(b)) => {
-                    theirs.next();
+                    right.next();
                     b
                 }
                 (_, None) => return,
@@ -96,10 +96,10 @@ impl Counts {
         let mut counts = Vec::new();
         for &(value, count) in &self.counts {
             while earlier.next_if(|(at, _)| *at < value).is_some() {}
-            let was = earlier.next_if(|(at, _)| *at == value);
-            let more = count.saturating_sub(was.map_or(0, |(_, count)| *count));
-            if more > 0 {
-                counts.push((value, more));
+            let previous = earlier.next_if(|(at, _)| *at == value);
+            let delta = count.saturating_sub(previous.map_or(0, |(_, count)| *count));
+            if delta > 0 {
+                counts.push((value, delta));
             }
         }
         Self {
@@ -128,13 +128,13 @@ impl Counts {
     /// samples.
     #[must_use]
     pub fn quantile(&self, quantile: f64) -> u64 {
-        let wanted = (quantile.clamp(0.0, 1.0) * self.count() as f64)
+        let rank = (quantile.clamp(0.0, 1.0) * self.count() as f64)
             .ceil()
             .max(1.0);
-        let mut below = 0;
+        let mut cumulative = 0;
         let found = self.counts.iter().find(|(_, count)| {
-            below += count;
-            below as f64 >= wanted
+            cumulative += count;
+            cumulative as f64 >= rank
         });
         found.or(self.counts.last()).map_or(0, |(value, _)| *value)
     }
@@ -193,10 +193,10 @@ mod tests {
         let mut merged = counts(&a);
         merged.merge(&counts(&b));
         assert_eq!(merged, counts(&[a, b].concat()));
-        let mut from_nothing = Counts::default();
-        from_nothing.merge(&counts(&a));
-        from_nothing.merge(&Counts::default());
-        assert_eq!(from_nothing, counts(&a));
+        let mut from_empty = Counts::default();
+        from_empty.merge(&counts(&a));
+        from_empty.merge(&Counts::default());
+        assert_eq!(from_empty, counts(&a));
     }
 
     #[test]

@@ -63,20 +63,20 @@ impl Coverage {
     /// Returns the brokers that restarted in the `seconds` since `before`, or that only one of the
     /// two reports covers.
     pub(crate) fn interrupted(&self, before: &Self, seconds: f64) -> Vec<u32> {
-        let uptime = |of: &Self, broker| {
-            let found = of.covered.iter().find(|it| it.broker == broker);
+        let uptime = |coverage: &Self, broker| {
+            let found = coverage.covered.iter().find(|it| it.broker == broker);
             found.map(|it| it.uptime_seconds)
         };
         let min = (seconds - READING_SKEW_SECONDS).max(0.0);
-        let all = self.covered.iter().chain(&before.covered);
-        let mut all: Vec<u32> = all.map(|it| it.broker).collect();
-        all.sort_unstable();
-        all.dedup();
-        all.retain(|id| {
-            let both = uptime(self, *id).zip(uptime(before, *id));
-            both.is_none_or(|(now, then)| now - then < min)
+        let brokers = self.covered.iter().chain(&before.covered);
+        let mut brokers: Vec<u32> = brokers.map(|it| it.broker).collect();
+        brokers.sort_unstable();
+        brokers.dedup();
+        brokers.retain(|id| {
+            let uptimes = uptime(self, *id).zip(uptime(before, *id));
+            uptimes.is_none_or(|(now, previous)| now - previous < min)
         });
-        all
+        brokers
     }
 
     /// Returns the coverage of the difference between two reports.
@@ -101,11 +101,11 @@ impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids = self.covered.iter().map(|it| it.broker.to_string());
         let ids = ids.collect::<Vec<_>>().join(", ");
-        let all = self.covered.len() + self.missing.len() + self.others.len();
+        let total = self.covered.len() + self.missing.len() + self.others.len();
         match self.covered.len() {
             0 => {}
-            1 => writeln!(f, "Covers broker {ids} (1 of {all})")?,
-            count => writeln!(f, "Covers brokers {ids} ({count} of {all})")?,
+            1 => writeln!(f, "Covers broker {ids} (1 of {total})")?,
+            count => writeln!(f, "Covers brokers {ids} ({count} of {total})")?,
         }
         for MissingBroker {
             broker,
@@ -160,9 +160,9 @@ mod tests {
 
     #[test]
     fn a_merged_broker_is_counted_once() {
-        let mut all = covering(&[(2, 1.0)]);
-        all.others = vec![1, 3];
-        all.merge(&covering(&[(1, 1.0)]));
-        assert_eq!(all.to_string(), "Covers brokers 1, 2 (2 of 3)\n");
+        let mut merged = covering(&[(2, 1.0)]);
+        merged.others = vec![1, 3];
+        merged.merge(&covering(&[(1, 1.0)]));
+        assert_eq!(merged.to_string(), "Covers brokers 1, 2 (2 of 3)\n");
     }
 }

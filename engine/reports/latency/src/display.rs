@@ -9,10 +9,10 @@ use time::OffsetDateTime;
 pub fn percentile(odds: f64) -> String {
     let percent = 100.0 * (1.0 - 1.0 / odds);
     let nines = (odds.log10().floor().max(0.0) as usize).saturating_sub(1);
-    let shown = format!("{percent:.nines$}");
-    match shown.contains('.') {
-        true => format!("{}%", shown.trim_end_matches('0').trim_end_matches('.')),
-        false => format!("{shown}%"),
+    let text = format!("{percent:.nines$}");
+    match text.contains('.') {
+        true => format!("{}%", text.trim_end_matches('0').trim_end_matches('.')),
+        false => format!("{text}%"),
     }
 }
 
@@ -44,8 +44,9 @@ pub fn grouped(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut out = String::new();
     for (index, digit) in digits.char_indices() {
-        let left = digits.len() - index;
-        if index > 0 && left.is_multiple_of(3) && digit.is_ascii_digit() && !out.ends_with('-') {
+        let remaining = digits.len() - index;
+        if index > 0 && remaining.is_multiple_of(3) && digit.is_ascii_digit() && !out.ends_with('-')
+        {
             out.push('\u{202f}');
         }
         out.push(digit);

@@ -78,24 +78,25 @@ impl StageCounts {
 
 /// Finds the latencies of a stage in a list.
 fn of(stages: &[StageCounts], stage: Stage) -> Option<&Counts> {
-    let mut all = stages.iter();
-    all.find(|counts| counts.stage == stage.name())
+    let mut entries = stages.iter();
+    entries
+        .find(|counts| counts.stage == stage.name())
         .map(|counts| &counts.latency)
 }
 
 fn since(now: &[StageCounts], before: &[StageCounts]) -> Vec<StageCounts> {
-    let nothing = Counts::default();
-    let one = |stage: &StageCounts| {
+    let empty = Counts::default();
+    let stage_delta = |stage: &StageCounts| {
         let mut earlier = before.iter();
         let earlier = earlier.find(|other| other.stage == stage.stage);
         StageCounts {
             stage: stage.stage.clone(),
             latency: stage
                 .latency
-                .since(earlier.map_or(&nothing, |other| &other.latency)),
+                .since(earlier.map_or(&empty, |other| &other.latency)),
         }
     };
-    now.iter().map(one).collect()
+    now.iter().map(stage_delta).collect()
 }
 
 impl ShardDocument {
@@ -115,15 +116,18 @@ impl Document {
 
     /// Adds the latencies of another shard or broker for the same window.
     pub fn merge(&mut self, other: &Self) {
-        for more in &other.stages {
-            let mut own = self.stages.iter_mut();
-            match own.find(|own| own.stage == more.stage) {
-                Some(own) => own.latency.merge(&more.latency),
-                None => self.stages.push(more.clone()),
+        for other_stage in &other.stages {
+            let mut existing = self.stages.iter_mut();
+            match existing.find(|existing| existing.stage == other_stage.stage) {
+                Some(existing) => existing.latency.merge(&other_stage.latency),
+                None => self.stages.push(other_stage.clone()),
             }
         }
-        for (api, more) in &other.requests {
-            self.requests.entry(api.clone()).or_default().merge(more);
+        for (api, other_stage) in &other.requests {
+            self.requests
+                .entry(api.clone())
+                .or_default()
+                .merge(other_stage);
         }
         self.breakdown.merge(&other.breakdown);
         self.brokers.merge(&other.brokers);
@@ -168,8 +172,8 @@ impl Document {
             let counter =
                 |name: &String| earlier.and_then(|other| other.counters.get(name).copied());
             let counters = shard.counters.iter().map(|(name, value)| {
-                let more = value.saturating_sub(counter(name).unwrap_or(0));
-                (name.clone(), more)
+                let delta = value.saturating_sub(counter(name).unwrap_or(0));
+                (name.clone(), delta)
             });
             ShardDocument {
                 broker: shard.broker,
@@ -179,9 +183,9 @@ impl Document {
                 gauges: shard.gauges.clone(),
             }
         };
-        let nothing = Counts::default();
+        let empty = Counts::default();
         let requests = self.requests.iter().map(|(api, counts)| {
-            let earlier = before.requests.get(api).unwrap_or(&nothing);
+            let earlier = before.requests.get(api).unwrap_or(&empty);
             (api.clone(), counts.since(earlier))
         });
         let seconds = (self.uptime_seconds - before.uptime_seconds).max(0.0);
@@ -231,13 +235,13 @@ impl Document {
 
     /// Describes the window, for a heading.
     pub(crate) fn describe_window(&self) -> String {
-        let what = match (self.window.as_str(), &self.topic) {
+        let scope = match (self.window.as_str(), &self.topic) {
             ("start", Some(_)) => "Since recording of the topic started".to_owned(),
             ("start", None) => "Since the start".to_owned(),
             ("recording", _) => "Recording".to_owned(),
             (window, _) => format!("The last {window}"),
         };
-        format!("{what} ({:.0} s)", self.seconds)
+        format!("{scope} ({:.0} s)", self.seconds)
     }
 
     pub(crate) fn heading(&self) -> String {
@@ -271,7 +275,7 @@ pub(crate) fn stage_rows(stages: &[StageCounts]) -> Vec<(&str, &Counts)> {
     let used = stages.iter().filter(|it| !it.latency.is_empty());
     let mut rows: Vec<_> = used.map(|it| (it.stage.as_str(), &it.latency)).collect();
     rows.sort_by_key(|(name, _)| {
-        let stage = Stage::named(name);
+        let stage = Stage::from_name(name);
         let is_read = matches!(stage, Some(Stage::Deliver | Stage::Remote));
         (is_read, stage.map(|it| it as usize))
     });
@@ -348,8 +352,8 @@ mod tests {
             json.contains("\"stage\":\"device\",\"sum_ns\":170000,\"counts\":[["),
             "{json}"
         );
-        let back: Document = serde_json::from_str(&json).expect("it was just written");
-        assert_eq!(back, document);
+        let parsed: Document = serde_json::from_str(&json).expect("it was just written");
+        assert_eq!(parsed, document);
     }
 
     #[test]
@@ -372,9 +376,9 @@ mod tests {
 
     #[test]
     fn broker_reports_are_summed() {
-        let mut all = document(10.0, &[1_000_000, 2_000_000], 0);
-        all.merge(&document(20.0, &[3_000_000], 0));
-        assert_eq!(all.stage(Stage::Device).unwrap().count(), 3);
+        let mut merged = document(10.0, &[1_000_000, 2_000_000], 0);
+        merged.merge(&document(20.0, &[3_000_000], 0));
+        assert_eq!(merged.stage(Stage::Device).unwrap().count(), 3);
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl fmt::Display for HeldBackDocument {
         }
         match self.total.saturating_sub(self.partitions.len() as u64) {
             0 => Ok(()),
-            more => writeln!(f, "and {more} more partitions"),
+            omitted => writeln!(f, "and {omitted} more partitions"),
         }
     }
 }
@@ -70,14 +70,14 @@ impl fmt::Display for HeldBackDocument {
 impl fmt::Display for HeldBackEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let since = utc(u64::try_from(self.since_ms / 1000).unwrap_or(0));
-        let late = if self.is_late {
+        let suffix = if self.is_late {
             ", which is too long"
         } else {
             ""
         };
         write!(
             f,
-            "{}-{}: {} offsets wait for a transaction of producer {} (epoch {}), open since {since} UTC{late}",
+            "{}-{}: {} offsets wait for a transaction of producer {} (epoch {}), open since {since} UTC{suffix}",
             self.topic,
             self.partition,
             self.lag(),

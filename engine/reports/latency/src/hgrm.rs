@@ -26,12 +26,12 @@ impl Counts {
             "{:>12} {:>14} {:>10} {:>14}\n",
             "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
         )?;
-        let mut below = 0;
+        let mut cumulative = 0;
         for step in histogram.iter_quantiles(STEPS_PER_HALF) {
-            below += step.count_since_last_iteration();
+            cumulative += step.count_since_last_iteration();
             let quantile = step.quantile_iterated_to();
             let value = millis(step.value_iterated_to() as f64);
-            write!(out, "{value:12.6} {quantile:14.12} {below:10}")?;
+            write!(out, "{value:12.6} {quantile:14.12} {cumulative:10}")?;
             match quantile < 1.0 {
                 true => writeln!(out, " {:14.2}", 1.0 / (1.0 - quantile))?,
                 false => writeln!(out)?,

@@ -213,12 +213,12 @@ mod tests {
             out_records: 3,
             ..Traffic::default()
         });
-        let mut all = history.document(Stage::Device, 2 * STEP_MS, 2 * STEP_MS);
-        let json = serde_json::to_string(&all).expect("the keys are numbers");
-        all.merge(&serde_json::from_str(&json).expect("it was just written"));
-        assert_eq!(all.steps.len(), 2, "the idle step is absent");
-        let bucket = all.bounds_ns.partition_point(|bound| *bound <= 80_000) - 1;
-        assert_eq!(all.steps[&0].counts[bucket], 2);
-        assert_eq!(all.steps[&(2 * STEP_MS)].traffic.out_records, 6);
+        let mut merged = history.document(Stage::Device, 2 * STEP_MS, 2 * STEP_MS);
+        let json = serde_json::to_string(&merged).expect("the keys are numbers");
+        merged.merge(&serde_json::from_str(&json).expect("it was just written"));
+        assert_eq!(merged.steps.len(), 2, "the idle step is absent");
+        let bucket = merged.bounds_ns.partition_point(|bound| *bound <= 80_000) - 1;
+        assert_eq!(merged.steps[&0].counts[bucket], 2);
+        assert_eq!(merged.steps[&(2 * STEP_MS)].traffic.out_records, 6);
     }
 }

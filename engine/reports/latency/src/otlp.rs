@@ -92,8 +92,8 @@ fn read_sum(message: &[u8]) -> Result<Sum, NoMetrics> {
     let (mut sum, mut fields) = (Sum::default(), Fields(message));
     while let Some((field, content)) = fields.next()? {
         match (field, content) {
-            (2, Content::Number(temporality)) => sum.is_delta = temporality == DELTA,
-            (3, Content::Number(flag)) => sum.is_monotonic = flag != 0,
+            (2, Content::Varint(temporality)) => sum.is_delta = temporality == DELTA,
+            (3, Content::Varint(flag)) => sum.is_monotonic = flag != 0,
             _ => {}
         }
     }
@@ -110,14 +110,14 @@ fn read_point(
     let mut fields = Fields(point);
     while let Some((field, content)) = fields.next()? {
         match (field, content) {
-            (2, Content::Eight(time)) => start_unix_ns = time,
-            (3, Content::Eight(time)) => time_unix_ns = time,
-            (4, Content::Eight(bits)) => value = Some(f64::from_bits(bits)),
+            (2, Content::Fixed64(time)) => start_unix_ns = time,
+            (3, Content::Fixed64(time)) => time_unix_ns = time,
+            (4, Content::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
             #[allow(
                 clippy::cast_precision_loss,
                 reason = "client-reported values need not be exact"
             )]
-            (6, Content::Eight(bits)) => value = Some(bits.cast_signed() as f64),
+            (6, Content::Fixed64(bits)) => value = Some(bits.cast_signed() as f64),
             (7, Content::Bytes(attribute)) if attributes.len() < MAX_ATTRIBUTES => {
                 attributes.push(read_attribute(attribute)?);
             }
@@ -144,14 +144,14 @@ fn read_attribute(attribute: &[u8]) -> Result<(String, String), NoMetrics> {
         key = read_text(text)?;
         Ok(())
     })?;
-    for_each(attribute, &[2], &mut |any| {
-        let mut fields = Fields(any);
+    for_each(attribute, &[2], &mut |any_value| {
+        let mut fields = Fields(any_value);
         while let Some((field, content)) = fields.next()? {
             value = match (field, content) {
                 (1, Content::Bytes(text)) => read_text(text)?,
-                (2, Content::Number(number)) => (number != 0).to_string(),
-                (3, Content::Number(number)) => number.cast_signed().to_string(),
-                (4, Content::Eight(bits)) => f64::from_bits(bits).to_string(),
+                (2, Content::Varint(number)) => (number != 0).to_string(),
+                (3, Content::Varint(number)) => number.cast_signed().to_string(),
+                (4, Content::Fixed64(bits)) => f64::from_bits(bits).to_string(),
                 _ => continue,
             };
         }
@@ -165,13 +165,13 @@ fn read_text(text: &[u8]) -> Result<String, NoMetrics> {
     Ok(text[..text.floor_char_boundary(MAX_TEXT)].to_owned())
 }
 
-/// Calls `visit` for each nested message at the field path `way`.
+/// Calls `visit` for each nested message at the field path `path`.
 fn for_each(
     message: &[u8],
-    way: &[u64],
+    path: &[u64],
     visit: &mut dyn FnMut(&[u8]) -> Result<(), NoMetrics>,
 ) -> Result<(), NoMetrics> {
-    let (first, rest) = way.split_first().expect("the field path is not empty");
+    let (first, rest) = path.split_first().expect("the field path is not empty");
     let mut fields = Fields(message);
     while let Some((field, content)) = fields.next()? {
         if let (true, Content::Bytes(inner)) = (field == *first, content) {
@@ -188,10 +188,10 @@ fn for_each(
 struct Fields<'a>(&'a [u8]);
 
 enum Content<'a> {
-    Number(u64),
-    Eight(u64),
+    Varint(u64),
+    Fixed64(u64),
     Bytes(&'a [u8]),
-    Four,
+    Fixed32,
 }
 
 impl<'a> Fields<'a> {
@@ -201,10 +201,10 @@ impl<'a> Fields<'a> {
         }
         let tag = self.number()?;
         let content = match tag & 7 {
-            0 => Content::Number(self.number()?),
+            0 => Content::Varint(self.number()?),
             1 => {
                 let bytes = self.take(8)?;
-                Content::Eight(u64::from_le_bytes(bytes.try_into().expect("eight bytes")))
+                Content::Fixed64(u64::from_le_bytes(bytes.try_into().expect("eight bytes")))
             }
             2 => {
                 let len = usize::try_from(self.number()?).map_err(|_| NoMetrics)?;
@@ -212,7 +212,7 @@ impl<'a> Fields<'a> {
             }
             5 => {
                 self.take(4)?;
-                Content::Four
+                Content::Fixed32
             }
             _ => return Err(NoMetrics),
         };
@@ -288,21 +288,21 @@ mod tests {
         let counter = read_sum(&[2 << 3, 2, 3 << 3, 1]).unwrap();
         assert!(counter.is_monotonic && !counter.is_delta);
         assert!(read_sum(&[2 << 3, 1]).unwrap().is_delta);
-        let both = [message(5, 1.5), message(7, 1.5), message(9, 1.5)].concat();
-        assert_eq!(read_metrics(&both), Ok(vec![expected, sum]));
+        let concatenated = [message(5, 1.5), message(7, 1.5), message(9, 1.5)].concat();
+        assert_eq!(read_metrics(&concatenated), Ok(vec![expected, sum]));
         assert_eq!(read_metrics(&message(5, f64::NAN)), Ok(Vec::new()));
         assert_eq!(read_metrics(&[]), Ok(Vec::new()));
     }
 
     #[test]
     fn arbitrary_bytes_never_panic_and_truncated_input_is_rejected() {
-        let whole = message(5, 2.0);
-        for end in 1..whole.len() {
-            assert_eq!(read_metrics(&whole[..end]), Err(NoMetrics));
+        let complete = message(5, 2.0);
+        for end in 1..complete.len() {
+            assert_eq!(read_metrics(&complete[..end]), Err(NoMetrics));
         }
         let mut state = 1_u64;
         for _ in 0..20_000 {
-            let mut damaged = whole.clone();
+            let mut damaged = complete.clone();
             for _ in 0..3 {
                 state = state
                     .wrapping_mul(6_364_136_223_846_793_005)

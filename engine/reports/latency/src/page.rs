@@ -57,14 +57,14 @@ pub fn page(documents: &[Document]) -> String {
 /// Charts the distribution of each stage, with 1 / (1 - quantile) as x.
 #[must_use]
 pub fn chart(stages: &[StageCounts]) -> Chart {
-    let shown = stages.iter().filter(|stage| !stage.latency.is_empty());
-    let lines = shown.map(|stage| {
+    let non_empty = stages.iter().filter(|stage| !stage.latency.is_empty());
+    let lines = non_empty.map(|stage| {
         let (colour, stroke) = line_style(&stage.stage);
         Line {
             name: stage.stage.clone(),
             colour,
             stroke,
-            points: by_odds(&stage.latency),
+            points: percentile_points(&stage.latency),
         }
     });
     Chart {
@@ -87,7 +87,7 @@ pub fn chart(stages: &[StageCounts]) -> Chart {
 pub fn line_style(stage: &str) -> (usize, Stroke) {
     // `socket` is grey, as in the console.
     const GREY: usize = COLOURS - 1;
-    let index = match Stage::named(stage) {
+    let index = match Stage::from_name(stage) {
         Some(Stage::Socket) => return (GREY, Stroke::Solid),
         stage => stage.map_or(0, |stage| stage as usize - 1),
     };
@@ -99,7 +99,7 @@ pub fn line_style(stage: &str) -> (usize, Stroke) {
 
 /// Returns latencies in microseconds at steps that get finer towards 100 %. The maximum is placed
 /// at x equal to the sample count.
-fn by_odds(counts: &Counts) -> Vec<(f64, f64)> {
+fn percentile_points(counts: &Counts) -> Vec<(f64, f64)> {
     let max = (counts.count() as f64).max(2.0);
     let steps = (POINTS_PER_HALF * max.log2()).ceil() as u32;
     let odds = (0..steps).map(|step| (f64::from(step) / POINTS_PER_HALF).exp2().min(max));

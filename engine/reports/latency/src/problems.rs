@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::display::{age, utc, visible};
 
 /// Maximum characters shown of a message. The broker's own messages are no longer than this.
-const SHOWN: usize = 500;
+const MAX_MESSAGE_CHARS: usize = 500;
 
 /// A broker's readiness and its partitions with problems. The JSON form has the same fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,12 +64,12 @@ pub struct CertificateExpiry {
 
 impl CertificateExpiry {
     /// A certificate is reported this long before it expires, as in the alert rule.
-    pub const NOTICE_SECONDS: i64 = 14 * 86_400;
+    pub const EXPIRY_WARNING_SECONDS: i64 = 14 * 86_400;
 
     /// Returns `None` if the certificate needs no attention yet.
     #[must_use]
     pub fn new(certificate: String, seconds: i64) -> Option<Self> {
-        (seconds < Self::NOTICE_SECONDS).then_some(Self {
+        (seconds < Self::EXPIRY_WARNING_SECONDS).then_some(Self {
             certificate,
             seconds,
         })
@@ -139,28 +139,28 @@ impl fmt::Display for ProblemsDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.not_ready {
             None => writeln!(f, "ready")?,
-            Some(reason) => writeln!(f, "{}", visible(reason, SHOWN))?,
+            Some(reason) => writeln!(f, "{}", visible(reason, MAX_MESSAGE_CHARS))?,
         }
         if let Some(fault) = &self.disk {
-            writeln!(f, "disk: {}", visible(fault, SHOWN))?;
+            writeln!(f, "disk: {}", visible(fault, MAX_MESSAGE_CHARS))?;
         }
         for problem in &self.storage {
-            writeln!(f, "storage: {}", visible(problem, SHOWN))?;
+            writeln!(f, "storage: {}", visible(problem, MAX_MESSAGE_CHARS))?;
         }
         for problem in &self.mirrors {
-            writeln!(f, "{}", visible(problem, SHOWN))?;
+            writeln!(f, "{}", visible(problem, MAX_MESSAGE_CHARS))?;
         }
         for records in &self.set_aside {
-            writeln!(f, "set aside: {}", visible(records, SHOWN))?;
+            writeln!(f, "set aside: {}", visible(records, MAX_MESSAGE_CHARS))?;
         }
         for reason in &self.certificates {
-            writeln!(f, "certificates: {}", visible(reason, SHOWN))?;
+            writeln!(f, "certificates: {}", visible(reason, MAX_MESSAGE_CHARS))?;
         }
         for expiry in &self.expiring {
             writeln!(f, "expiry: {expiry}")?;
         }
         for directory in &self.filling {
-            writeln!(f, "space: {}", visible(directory, SHOWN))?;
+            writeln!(f, "space: {}", visible(directory, MAX_MESSAGE_CHARS))?;
         }
         if let Some(repairs) = &self.repairs {
             writeln!(f, "repairs: {repairs}")?;
@@ -170,7 +170,7 @@ impl fmt::Display for ProblemsDocument {
         }
         match self.total.saturating_sub(self.troubles.len() as u64) {
             0 => Ok(()),
-            more => writeln!(f, "and {more} more partitions: /troubles lists them"),
+            omitted => writeln!(f, "and {omitted} more partitions: /troubles lists them"),
         }
     }
 }
@@ -186,7 +186,7 @@ impl fmt::Display for ProblemEntry {
         )?;
         match self.message.as_str() {
             "" => Ok(()),
-            message => write!(f, ": {}", visible(message, SHOWN)),
+            message => write!(f, ": {}", visible(message, MAX_MESSAGE_CHARS)),
         }
     }
 }

@@ -79,7 +79,7 @@ impl fmt::Display for SingleReplicas {
         match self.topics.saturating_sub(self.examples.len() as u64) {
             _ if names.is_empty() => {}
             0 => write!(f, " ({names})")?,
-            more => write!(f, " ({names} and {more} more)")?,
+            omitted => write!(f, " ({names} and {omitted} more)")?,
         }
         f.write_str(", so the loss of one broker can lose records")
     }

@@ -242,7 +242,7 @@ counters! {
 
 impl From<&StorageDocument> for RemoteCounters {
     fn from(storage: &StorageDocument) -> Self {
-        let sum = |of: fn(&StoreEntry) -> u64| storage.stores.iter().map(of).sum();
+        let sum = |field: fn(&StoreEntry) -> u64| storage.stores.iter().map(field).sum();
         Self {
             requests: sum(|it| it.puts + it.gets + it.lists + it.deletes),
             errors: sum(|it| it.errors),

@@ -67,7 +67,7 @@ impl Stage {
 
     /// Returns the stage with this name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|stage| stage.name() == name)
     }
 }
@@ -77,12 +77,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stages_are_in_the_order_of_their_numbers_and_found_by_name() {
+    fn stages_are_ordered_by_index_and_found_by_name() {
         for (at, &stage) in Stage::ALL.iter().enumerate() {
             assert_eq!(stage as usize, at);
-            assert_eq!(Stage::named(stage.name()), Some(stage));
+            assert_eq!(Stage::from_name(stage.name()), Some(stage));
         }
-        assert_eq!(Stage::named("sleep"), None);
+        assert_eq!(Stage::from_name("sleep"), None);
         assert_eq!(Stage::PRODUCE.last(), Some(&Stage::Ack));
     }
 }

@@ -172,10 +172,10 @@ impl StorageDocument {
     /// Describes all problems, without naming topics.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        let mut all = self.directory_problems();
-        all.extend(self.store_problems());
-        all.extend(self.upload_problems());
-        all
+        let mut problems = self.directory_problems();
+        problems.extend(self.store_problems());
+        problems.extend(self.upload_problems());
+        problems
     }
 
     /// Describes the directories that have a fault. The fault of a broker's only directory is
@@ -196,7 +196,7 @@ impl StorageDocument {
 
     /// Describes the working directories that have less than a twentieth of their disk left.
     #[must_use]
-    pub fn filling_directories(&self) -> Vec<String> {
+    pub fn nearly_full_directories(&self) -> Vec<String> {
         let describe = |it: &DirectoryEntry| {
             let (free, total) = (it.usable_bytes?, it.total_bytes?);
             (it.state == "online" && free < total / 20).then(|| {

@@ -20,7 +20,7 @@ const MAX_SCALE: u64 = 127;
 
 pub(crate) struct Schema {
     root: Type,
-    named: Vec<Type>,
+    named_types: Vec<Type>,
 }
 
 enum Type {
@@ -41,7 +41,7 @@ enum Type {
     Map(Box<Type>),
     Union(Vec<Type>),
     Record(Vec<(String, Type)>),
-    /// An index into [`Schema::named`].
+    /// An index into [`Schema::named_types`].
     Named(usize),
 }
 
@@ -56,7 +56,7 @@ impl Schema {
         }
         Ok(Self {
             root,
-            named: parser.named,
+            named_types: parser.named_types,
         })
     }
 
@@ -71,7 +71,7 @@ impl Schema {
         }
         match input.len() {
             0 => Ok(out.finish()),
-            left => Err(Error::mismatch(format!("{left} bytes are left over"))),
+            remaining => Err(Error::mismatch(format!("{remaining} bytes are left over"))),
         }
     }
 
@@ -93,7 +93,7 @@ impl Schema {
             }
             Type::Enum(symbols) => out.value(choose(symbols, input)?),
             Type::Union(branches) => self.value(choose(branches, input)?, input, out),
-            Type::Named(at) => self.value(&self.named[*at], input, out),
+            Type::Named(at) => self.value(&self.named_types[*at], input, out),
             Type::Array(items) => {
                 out.raw(b"[")?;
                 blocks(input, |input| {
@@ -184,7 +184,7 @@ fn bytes(bytes: &[u8], scale: Option<usize>, out: &mut Output) -> Result<(), Err
 #[derive(Default)]
 struct Parser {
     names: HashMap<String, usize>,
-    named: Vec<Type>,
+    named_types: Vec<Type>,
 }
 
 impl Parser {
@@ -235,11 +235,11 @@ impl Parser {
         let namespace = json["namespace"].as_str().unwrap_or(enclosing);
         let (namespace, name) = name.rsplit_once('.').unwrap_or((namespace, name));
         // The name is registered first, because a record may contain itself.
-        let at = self.named.len();
-        self.named.push(Type::Null);
+        let at = self.named_types.len();
+        self.named_types.push(Type::Null);
         self.names.insert(full_name(namespace, name)?, at);
         let list = |key: &str| json[key].as_array().ok_or_else(|| invalid(key));
-        self.named[at] = match kind {
+        self.named_types[at] = match kind {
             "fixed" => {
                 let size = json["size"].as_u64().and_then(|size| size.try_into().ok());
                 Type::Bytes {

@@ -68,15 +68,15 @@ pub enum Error {
 
 impl Error {
     fn schema(reason: impl ToString) -> Self {
-        Self::Schema(shortened(&reason.to_string()))
+        Self::Schema(truncated(&reason.to_string()))
     }
 
     fn mismatch(reason: impl ToString) -> Self {
-        Self::Mismatch(shortened(&reason.to_string()))
+        Self::Mismatch(truncated(&reason.to_string()))
     }
 }
 
-fn shortened(text: &str) -> String {
+fn truncated(text: &str) -> String {
     let printable = text.chars().filter(|letter| !letter.is_control());
     printable.take(MAX_MESSAGE_LEN).collect()
 }

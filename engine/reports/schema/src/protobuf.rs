@@ -135,8 +135,8 @@ fn message_path(input: &mut &[u8]) -> Result<Vec<usize>, Error> {
 fn unknown_field(value: &Value) -> Option<u32> {
     match value {
         Value::Message(message) => {
-            let own = message.unknown_fields().next().map(|field| field.number());
-            own.or_else(|| message.fields().find_map(|(_, value)| unknown_field(value)))
+            let top_level = message.unknown_fields().next().map(|field| field.number());
+            top_level.or_else(|| message.fields().find_map(|(_, value)| unknown_field(value)))
         }
         Value::List(items) => items.iter().find_map(unknown_field),
         Value::Map(entries) => entries.values().find_map(unknown_field),

@@ -13,12 +13,12 @@ use crate::source::Client;
 use crate::{Decoded, Error, Framed, Schema, SchemaId};
 
 /// Age at which a schema is downloaded again. A registry that is set up anew reuses its IDs.
-const REFRESH: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Time for which a failure is cached.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maximum failed lookups per subject within [`RETRY`]. Binary data can resemble any number of IDs.
+/// Maximum failed lookups per subject within [`RETRY_INTERVAL`]. Binary data can resemble any number of IDs.
 const MAX_FAILURES: usize = 32;
 
 /// Maximum total size of the cached schemas, as text. The cache is emptied when it is full.
@@ -71,19 +71,19 @@ impl Registry {
         let key = (format!("{topic}-{}", framed.part.name()), framed.id);
         let cached = lock(&self.cache).find(&key, Instant::now());
         let schema = cached.unwrap_or_else(|| self.download(key, deadline))?;
-        without_panic(|| schema.decode(framed))
+        catch_panic(|| schema.decode(framed))
     }
 
     fn download(&self, key: Key, deadline: Option<Instant>) -> Lookup {
-        let _turn = lock(&self.downloading);
-        if let Some(meanwhile) = lock(&self.cache).find(&key, Instant::now()) {
-            return meanwhile;
+        let _guard = lock(&self.downloading);
+        if let Some(cached) = lock(&self.cache).find(&key, Instant::now()) {
+            return cached;
         }
         check(deadline)?;
         let source = self.client.download(key.1, &key.0);
         let files = source.iter().flat_map(|source| &source.files);
         let len = files.map(|file| file.text.len()).sum();
-        let schema = source.and_then(|source| without_panic(|| Schema::compile(&source)));
+        let schema = source.and_then(|source| catch_panic(|| Schema::compile(&source)));
         lock(&self.cache).store(key, schema.map(Arc::new), len, Instant::now())
     }
 }
@@ -96,7 +96,7 @@ fn check(deadline: Option<Instant>) -> Result<(), Error> {
 }
 
 /// Confines a library's panic on unusual input to the record that caused it.
-fn without_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(Error::schema("the decoder failed")))
 }
@@ -136,12 +136,12 @@ impl Cache {
 
     fn store(&mut self, key: Key, schema: Lookup, len: usize, now: Instant) -> Lookup {
         let (lifetime, len) = match &schema {
-            Ok(_) => (REFRESH, ENTRY_LEN + len),
+            Ok(_) => (REFRESH_INTERVAL, ENTRY_LEN + len),
             Err(error @ Error::Unavailable(_)) => {
-                self.outage = Some((error.clone(), now + RETRY));
+                self.outage = Some((error.clone(), now + RETRY_INTERVAL));
                 return self.expired_or(&key, error.clone());
             }
-            Err(_) => (RETRY, ENTRY_LEN),
+            Err(_) => (RETRY_INTERVAL, ENTRY_LEN),
         };
         self.entries
             .retain(|_, entry| entry.schema.is_ok() || now < entry.expires);
@@ -182,16 +182,16 @@ mod tests {
                 .store(key("a", 1), Ok(Arc::new(Schema::Json)), 0, now)
                 .is_ok()
         );
-        let now = now + REFRESH;
+        let now = now + REFRESH_INTERVAL;
         assert!(cache.find(&key("a", 1), now).is_none());
-        let away = Err(Error::Unavailable(String::new()));
-        assert!(cache.store(key("a", 1), away, 0, now).is_ok());
+        let unavailable = Err(Error::Unavailable(String::new()));
+        assert!(cache.store(key("a", 1), unavailable, 0, now).is_ok());
         assert!(matches!(cache.find(&key("a", 1), now), Some(Ok(_))));
         assert!(matches!(
             cache.find(&key("a", 2), now),
             Some(Err(Error::Unavailable(_)))
         ));
-        assert!(cache.find(&key("a", 2), now + RETRY).is_none());
+        assert!(cache.find(&key("a", 2), now + RETRY_INTERVAL).is_none());
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
             Some(Err(Error::Limit(_)))
         ));
         assert!(cache.find(&key("b", 99), now).is_none());
-        assert!(cache.find(&key("a", 99), now + RETRY).is_none());
+        assert!(cache.find(&key("a", 99), now + RETRY_INTERVAL).is_none());
     }
 
     #[test]

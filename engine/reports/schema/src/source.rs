@@ -12,7 +12,7 @@ use millrace_model::text::to_utf8;
 use millrace_outbound::{HttpClient, RequestError};
 use serde::Deserialize;
 
-use crate::{Error, SchemaId, shortened};
+use crate::{Error, SchemaId, truncated};
 
 /// Timeout of a request. No further reference of a schema is requested after this time either.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,7 +88,10 @@ impl Client {
             SchemaId::Guid(_) => download.get(&format!("schemas/guids/{id}")),
             // The subject selects the context. Other naming strategies have no such subject.
             SchemaId::Number(_) => {
-                match download.get(&format!("schemas/ids/{id}?subject={}", escaped(subject))) {
+                match download.get(&format!(
+                    "schemas/ids/{id}?subject={}",
+                    percent_encode(subject)
+                )) {
                     Err(Error::Unknown) => download.get(&format!("schemas/ids/{id}")),
                     response => response,
                 }
@@ -159,7 +162,7 @@ impl Download<'_> {
             }
             let path = format!(
                 "subjects/{}/versions/{version}?deleted=true",
-                escaped(&subject)
+                percent_encode(&subject)
             );
             match self.get(&path) {
                 Err(Error::Unknown) => return Err(missing()),
@@ -191,7 +194,7 @@ impl Download<'_> {
             RequestError::Status(400 | 403 | 422) | RequestError::TooLong(_) => {
                 Error::schema(error)
             }
-            _ => Error::Unavailable(shortened(&error.to_string())),
+            _ => Error::Unavailable(truncated(&error.to_string())),
         })?;
         self.len += body.len();
         if self.len > MAX_TOTAL_LEN {
@@ -205,7 +208,7 @@ impl Download<'_> {
 }
 
 /// Percent-encodes a path segment or a query value.
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),

@@ -89,9 +89,9 @@ fn record_expansion_and_nesting_are_bounded() {
     let nulls = compile("AVRO", r#"{"type":"array","items":"null"}"#).unwrap();
     let result = decode(&nulls, b"\x80\x80\x80\x80\x80\x80\x80\x80\x20\0");
     assert_eq!(result, Err(Error::Limit("the size of decoded data")));
-    let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
+    let recursive = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
     assert_eq!(
-        decode(&compile("AVRO", endless).unwrap(), b""),
+        decode(&compile("AVRO", recursive).unwrap(), b""),
         Err(Error::Limit("nesting"))
     );
 
@@ -110,8 +110,8 @@ fn record_expansion_and_nesting_are_bounded() {
     let first = |message: Vec<u8>| decode(&proto, &[vec![0], message].concat());
     assert!(first(nested(2_000, Vec::new())).is_err());
     // Each `Any` resets the library's own recursion limit.
-    for (anys, depth) in [(2_000, 0), (60, 99)] {
-        let message = (0..anys).fold(nested(depth, Vec::new()), |inner, _| packed(inner));
+    for (any_count, depth) in [(2_000, 0), (60, 99)] {
+        let message = (0..any_count).fold(nested(depth, Vec::new()), |inner, _| packed(inner));
         assert_eq!(first(message), Err(Error::Limit("nesting")));
     }
 }
@@ -227,8 +227,8 @@ fn a_schema_and_its_references_are_downloaded_once() {
     }
     assert_eq!(paths.recv().unwrap(), "/schemas/ids/8?subject=t-value");
     assert_eq!(paths.try_iter().count(), 2);
-    let late = registry.decode("t", &record, Some(Instant::now()));
-    assert_eq!(late, Err(Error::Limit("decoding time")));
+    let timed_out = registry.decode("t", &record, Some(Instant::now()));
+    assert_eq!(timed_out, Err(Error::Limit("decoding time")));
 }
 
 #[test]

@@ -98,9 +98,9 @@ macro_rules! apis {
         /// Appends the errors for unauthorized items to the response.
         pub(super) fn with_rejections(response: Response, rejections: Response) -> Response {
             match (response, rejections) {
-                $($((Response::$api(mut all), Response::$api(rejected)) => {
-                    all.$list.extend(rejected.$list);
-                    all.into()
+                $($((Response::$api(mut merged), Response::$api(rejected)) => {
+                    merged.$list.extend(rejected.$list);
+                    merged.into()
                 })?)*
                 (response, _) => response,
             }
@@ -124,7 +124,7 @@ apis! {
     SyncGroup => groups::sync_group, handler;
     DescribeGroups => groups::describe_groups, handler;
     ListGroups => groups::list_groups, handler;
-    SaslHandshake => connection::handshake_out_of_turn, none;
+    SaslHandshake => connection::unexpected_handshake, none;
     ApiVersions => cluster::api_versions, none;
     CreateTopics => admin::create_topics, handler;
     DeleteTopics => admin::delete_topics, handler;
@@ -147,7 +147,7 @@ apis! {
     AlterReplicaLogDirs => admin::alter_replica_log_dirs,
         cluster_each(admin::deny_alter_replica_log_dirs);
     DescribeLogDirs => admin::describe_log_dirs, cluster(error_code);
-    SaslAuthenticate => connection::authentication_out_of_turn, none;
+    SaslAuthenticate => connection::unexpected_authentication, none;
     CreatePartitions => admin::create_partitions, handler;
     CreateDelegationToken => admin::create_token, handler;
     RenewDelegationToken => admin::renew_token, none;
@@ -198,7 +198,7 @@ mod tests {
     use std::{env, fs};
 
     use millrace_security::requirements::{
-        Need, On, RequiredPermission, Requirement, When, required_permissions,
+        Condition, Need, RequiredPermission, Requirement, ResourceScope, required_permissions,
     };
 
     use super::*;
@@ -228,39 +228,39 @@ The two telemetry APIs are advertised only while a client metrics subscription e
             (min, max) => format!("{min} to {max}"),
         };
         let permissions = match required_permissions(api) {
-            Requirement::Nothing => "None".to_owned(),
+            Requirement::Unrestricted => "None".to_owned(),
             Requirement::Broker => "Brokers only".to_owned(),
-            Requirement::Needs(needs) => {
-                let needs: Vec<String> = needs.iter().map(need_text).collect();
-                needs.join("; ")
+            Requirement::Needs(requirements) => {
+                let requirements: Vec<String> = requirements.iter().map(requirement_text).collect();
+                requirements.join("; ")
             }
         };
         let (name, key) = (api.name(), api.key());
         format!("| {name} | {key} | {versions} | {permissions} |\n")
     }
 
-    fn need_text(need: &Need) -> String {
-        let condition = match need.when {
-            When::Always => "",
-            When::NamesTopics => " (for topics that the request names)",
-            When::FindsTopics => " (for all topics or those that match a pattern)",
-            When::CreatesTopics => " (to create a topic automatically)",
-            When::OfTopics => " (for topics)",
-            When::OfGroups => " (for groups)",
-            When::OfBrokers => " (for brokers and loggers)",
-            When::OfOtherUsers => " (for the tokens of other users)",
-            When::Transactional => " (for transactions)",
-            When::NotTransactional => " (without a transactional ID)",
-            When::ReturnsSettings => " (to return the configuration)",
-            When::ReturnsOperations => " (to return the authorized operations)",
-            When::ChangesPartitions => " (to change the number of partitions)",
-            When::ChangesSettings => " (to change the configuration)",
+    fn requirement_text(requirement: &Need) -> String {
+        let condition = match requirement.when {
+            Condition::Always => "",
+            Condition::NamesTopics => " (for topics that the request names)",
+            Condition::FindsTopics => " (for all topics or those that match a pattern)",
+            Condition::CreatesTopics => " (to create a topic automatically)",
+            Condition::OfTopics => " (for topics)",
+            Condition::OfGroups => " (for groups)",
+            Condition::OfBrokers => " (for brokers and loggers)",
+            Condition::OfOtherUsers => " (for the tokens of other users)",
+            Condition::Transactional => " (for transactions)",
+            Condition::NotTransactional => " (without a transactional ID)",
+            Condition::ReturnsSettings => " (to return the configuration)",
+            Condition::ReturnsOperations => " (to return the authorized operations)",
+            Condition::ChangesPartitions => " (to change the number of partitions)",
+            Condition::ChangesSettings => " (to change the configuration)",
         };
         let right = |RequiredPermission { operation, on }: &RequiredPermission| match on {
-            On::Named(kind) => format!("`{operation}` on the {kind}"),
-            On::Any(kind) => format!("`{operation}` on any {kind}"),
+            ResourceScope::Named(kind) => format!("`{operation}` on the {kind}"),
+            ResourceScope::Any(kind) => format!("`{operation}` on any {kind}"),
         };
-        let any_of: Vec<String> = need.any_of.iter().map(right).collect();
+        let any_of: Vec<String> = requirement.any_of.iter().map(right).collect();
         any_of.join(" or ") + condition
     }
 
@@ -290,8 +290,8 @@ The two telemetry APIs are advertised only while a client metrics subscription e
     #[test]
     fn guards_agree_with_the_requirements() {
         for &(api, kind) in GUARDS {
-            let needs_nothing = required_permissions(api) == Requirement::Nothing;
-            assert_eq!(kind == "none", needs_nothing, "{api:?}");
+            let is_unrestricted = required_permissions(api) == Requirement::Unrestricted;
+            assert_eq!(kind == "none", is_unrestricted, "{api:?}");
             let needs_cluster = guard::cluster_permission(api).is_some();
             assert_eq!(kind.starts_with("cluster"), needs_cluster, "{api:?}");
         }

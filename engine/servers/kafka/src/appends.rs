@@ -69,16 +69,16 @@ pub(super) struct Append {
 }
 
 /// The key of a queue: a whole partition, or one producer within it.
-type Line = (LogId, Option<ProducerId>);
+type QueueKey = (LogId, Option<ProducerId>);
 
 /// Queued batches. Their memory is accounted to their requests.
 #[derive(Default)]
 pub(crate) struct Appends {
-    lines: RefCell<HashMap<Line, VecDeque<Append>>>,
+    lines: RefCell<HashMap<QueueKey, VecDeque<Append>>>,
 }
 
 impl Appends {
-    fn next(&self, line: Line) -> Option<Append> {
+    fn next(&self, line: QueueKey) -> Option<Append> {
         let mut lines = self.lines.borrow_mut();
         let next = lines.get_mut(&line)?.pop_front();
         if next.is_none() {
@@ -89,7 +89,7 @@ impl Appends {
     }
 
     /// Adds the batch to the queue if one exists; otherwise returns the batch.
-    fn queue(&self, line: Line, append: Append) -> Option<Append> {
+    fn queue(&self, line: QueueKey, append: Append) -> Option<Append> {
         match self.lines.borrow_mut().get_mut(&line) {
             Some(waiting) => {
                 waiting.push_back(append);
@@ -99,7 +99,7 @@ impl Appends {
         }
     }
 
-    fn begin(&self, line: Line, first: Append) {
+    fn begin(&self, line: QueueKey, first: Append) {
         let before = self
             .lines
             .borrow_mut()
@@ -110,7 +110,7 @@ impl Appends {
 
 impl Append {
     /// Returns the key of its producer's queue. Only transactional batches have one.
-    fn line(&self) -> Option<Line> {
+    fn queue_key(&self) -> Option<QueueKey> {
         self.transaction.as_ref()?;
         let stamp = stamp_of(&self.batch)?;
         Some((self.log, Some(stamp.id)))
@@ -133,10 +133,10 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
     else {
         return;
     };
-    let Some(append) = behind_its_producer(shard, append) else {
+    let Some(append) = queue_behind_producer(shard, append) else {
         return;
     };
-    let left = match shard.open_partition(log) {
+    let deferred = match shard.open_partition(log) {
         Some(partition) if !partition.is_leader() && is_becoming_leader(shard, &partition) => {
             Some(append)
         }
@@ -146,7 +146,7 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
         Some(partition) => append_to(&partition, append),
         None => Some(append),
     };
-    if let Some(first) = left {
+    if let Some(first) = deferred {
         shard
             .service::<KafkaShard>()
             .appends()
@@ -158,8 +158,8 @@ pub(super) fn append(shard: &Rc<Shard>, append: Append) {
 
 /// Queues the batch if earlier batches of its producer are waiting for the coordinator; otherwise
 /// returns it.
-fn behind_its_producer(shard: &Shard, append: Append) -> Option<Append> {
-    match append.line() {
+fn queue_behind_producer(shard: &Shard, append: Append) -> Option<Append> {
+    match append.queue_key() {
         Some(line) => shard.service::<KafkaShard>().appends().queue(line, append),
         None => Some(append),
     }
@@ -175,7 +175,7 @@ fn is_admitted(partition: &Partition, append: &Append) -> bool {
 /// Starts the producer's queue with this batch.
 fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
     let line = append
-        .line()
+        .queue_key()
         .expect("a transactional batch has a producer ID");
     shard.service::<KafkaShard>().appends().begin(line, append);
     let server = Rc::clone(shard);
@@ -183,7 +183,7 @@ fn wait_for_coordinator(shard: &Rc<Shard>, append: Append) {
 }
 
 /// Appends a producer's queued batches once the coordinator has admitted the producer.
-async fn serve_producer(shard: &Rc<Shard>, line: Line) {
+async fn serve_producer(shard: &Rc<Shard>, line: QueueKey) {
     while let Some(mut next) = shard.service::<KafkaShard>().appends().next(line) {
         let partition = match shard.partition(next.log).await {
             Ok(partition) => partition,
@@ -218,7 +218,7 @@ fn reject_in_sequence(shard: &Rc<Shard>, append: Append, rejection: Rejection) {
 
 /// Returns whether this broker is about to become the leader of the partition.
 fn is_becoming_leader(shard: &Shard, partition: &Partition) -> bool {
-    partition.is_about_to_lead() || shard.metadata().succeeds(partition.id())
+    partition.is_about_to_lead() || shard.metadata().is_successor(partition.id())
 }
 
 /// Appends the batches queued for a partition until the queue is empty.
@@ -231,7 +231,7 @@ async fn serve_queue(shard: &Rc<Shard>, log: LogId) {
     while let Some(next) = shard.service::<KafkaShard>().appends().next((log, None)) {
         match &opened {
             Ok(partition) => {
-                let Some(next) = behind_its_producer(shard, next) else {
+                let Some(next) = queue_behind_producer(shard, next) else {
                     continue;
                 };
                 match is_admitted(partition, &next) {
@@ -254,10 +254,10 @@ async fn append_when_possible(partition: &Rc<Partition>, mut next: Append, budge
     }
     loop {
         let changed = partition.changed();
-        let Some(left) = append_checked(partition, next) else {
+        let Some(deferred) = append_checked(partition, next) else {
             return;
         };
-        next = left;
+        next = deferred;
         let ended = async {
             partition.ended().await;
         };

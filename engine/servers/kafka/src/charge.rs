@@ -26,25 +26,25 @@ pub(crate) struct Charge {
     /// Whether the client is over its fetch quota, so that a Fetch returns no records.
     withholds_records: bool,
     /// Whether only a delay can enforce the quota: the request can neither be rejected nor answered empty.
-    holds_next: Cell<bool>,
+    delays_next: Cell<bool>,
 }
 
 impl Charge {
     /// Charges a request of `len` bytes that is about to start.
     pub(super) fn begin(quotas: Rc<ClientQuotas>, request: &Request, len: usize) -> Self {
-        let for_time = quotas.time.as_ref().map(|time| time.owed());
+        let for_time = quotas.time.as_ref().map(|time| time.throttle_time());
         let mut wait = for_time.unwrap_or_default().min(MAX_REQUEST_THROTTLE);
-        let (mut withholds_records, mut holds_next) = (false, false);
+        let (mut withholds_records, mut delays_next) = (false, false);
         match (request, &quotas.produced, &quotas.consumed) {
             (Request::Produce(_), Some(produced), _) => {
                 produced.spend(amount(len));
-                wait = wait.max(produced.owed());
-                holds_next = true;
+                wait = wait.max(produced.throttle_time());
+                delays_next = true;
             }
             (Request::Fetch(_) | Request::ShareFetch(_), _, Some((consumed, _))) => {
-                let owed = consumed.owed();
-                withholds_records = !owed.is_zero();
-                wait = wait.max(owed);
+                let throttle_time = consumed.throttle_time();
+                withholds_records = !throttle_time.is_zero();
+                wait = wait.max(throttle_time);
             }
             _ => {}
         }
@@ -52,7 +52,7 @@ impl Charge {
             quotas,
             wait: Cell::new(wait),
             withholds_records,
-            holds_next: Cell::new(holds_next),
+            delays_next: Cell::new(delays_next),
         }
     }
 
@@ -62,8 +62,8 @@ impl Charge {
     }
 
     /// Whether the connection's next request of the same API is held for the whole wait.
-    pub(super) fn holds_next(&self) -> bool {
-        self.holds_next.get()
+    pub(super) fn delays_next(&self) -> bool {
+        self.delays_next.get()
     }
 
     /// Whether a Fetch is answered without records.
@@ -75,7 +75,7 @@ impl Charge {
     /// following throttle time short. A larger batch is returned alone.
     pub(super) fn max_to_fetch(&self) -> Option<usize> {
         let (_, rate) = self.quotas.consumed.as_ref()?;
-        Some(whole(*rate))
+        Some(to_integer(*rate))
     }
 
     /// Charges a Fetch response of `len` bytes.
@@ -86,7 +86,7 @@ impl Charge {
             consumed.spend(amount(len));
             // Update the shared account now: the meter is dropped with the client's last connection
             // on this shard.
-            consumed.owed();
+            consumed.throttle_time();
         }
     }
 
@@ -94,41 +94,41 @@ impl Charge {
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`. Older clients treat this error as fatal: see
-    /// [`Self::has_changed`].
-    pub(super) fn admit_change(&self) -> Result<(), Rejection> {
+    /// [`Self::record_mutations`].
+    pub(super) fn admit_mutation(&self) -> Result<(), Rejection> {
         let Some(mutations) = &self.quotas.mutations else {
             return Ok(());
         };
-        let owed = mutations.owed();
-        if owed.is_zero() {
+        let throttle_time = mutations.throttle_time();
+        if throttle_time.is_zero() {
             return Ok(());
         }
-        self.waits(owed);
+        self.extend_wait(throttle_time);
         let message = format!(
             "controller_mutation_rate is exceeded; retry in {} ms",
-            owed.as_millis()
+            throttle_time.as_millis()
         );
         Err(Rejection::new(ErrorCode::ThrottlingQuotaExceeded, message))
     }
 
     /// Whether `controller_mutation_rate` applies to the client.
-    pub(super) fn limits_changes(&self) -> bool {
+    pub(super) fn limits_mutations(&self) -> bool {
         self.quotas.mutations.is_some()
     }
 
     /// Charges for created or deleted partitions. A client that does not understand the quota error
     /// is throttled instead.
-    pub(super) fn has_changed(&self, partitions: u32, knows_rejection: bool) {
+    pub(super) fn record_mutations(&self, partitions: u32, knows_rejection: bool) {
         if let Some(mutations) = &self.quotas.mutations {
             mutations.spend(f64::from(partitions));
             if !knows_rejection {
-                self.waits(mutations.owed());
-                self.holds_next.set(true);
+                self.extend_wait(mutations.throttle_time());
+                self.delays_next.set(true);
             }
         }
     }
 
-    fn waits(&self, time: Duration) {
+    fn extend_wait(&self, time: Duration) {
         self.wait.set(self.wait.get().max(time));
     }
 }
@@ -143,7 +143,7 @@ fn amount(len: usize) -> f64 {
     clippy::cast_sign_loss,
     reason = "a quota is above zero, and a float that is too large becomes the largest integer"
 )]
-fn whole(rate: f64) -> usize {
+fn to_integer(rate: f64) -> usize {
     rate as usize
 }
 
@@ -181,7 +181,7 @@ pub(super) fn timed<T>(charge: Option<&Charge>, work: impl FnOnce() -> T) -> T {
     };
     let started_at = millrace_runtime::now();
     let output = work();
-    let percents = 100.0;
-    time.spend(millrace_runtime::elapsed(started_at).as_secs_f64() * percents);
+    let percent_scale = 100.0;
+    time.spend(millrace_runtime::elapsed(started_at).as_secs_f64() * percent_scale);
     output
 }

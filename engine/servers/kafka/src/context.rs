@@ -44,7 +44,7 @@ pub(crate) struct RequestContext {
     /// The client's address.
     pub peer: SocketAddr,
     /// The TLS server name that the client connected to.
-    pub(crate) called: Option<Arc<str>>,
+    pub(crate) server_name: Option<Arc<str>>,
     /// The address that the client connected to.
     pub local: SocketAddr,
     /// The API version of the request and its response.
@@ -74,27 +74,27 @@ impl RequestContext {
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.
-    pub(super) fn admit_change(&self, intent: Intent, known_from: i16) -> Result<(), Rejection> {
+    pub(super) fn admit_mutation(&self, intent: Intent, known_from: i16) -> Result<(), Rejection> {
         match &self.charge {
-            Some(charge) if intent == Intent::Make && self.version >= known_from => {
-                charge.admit_change()
+            Some(charge) if intent == Intent::Apply && self.version >= known_from => {
+                charge.admit_mutation()
             }
             _ => Ok(()),
         }
     }
 
     /// Whether `controller_mutation_rate` applies to the client.
-    pub(super) fn limits_changes(&self) -> bool {
-        self.charge.as_ref().is_some_and(|it| it.limits_changes())
+    pub(super) fn limits_mutations(&self) -> bool {
+        self.charge.as_ref().is_some_and(|it| it.limits_mutations())
     }
 
     /// Charges for created or deleted partitions. Clients that do not understand the quota error
     /// are throttled instead.
-    pub(super) fn has_changed(&self, intent: Intent, known_from: i16, partitions: u32) {
+    pub(super) fn record_mutations(&self, intent: Intent, known_from: i16, partitions: u32) {
         if let Some(charge) = &self.charge
-            && intent == Intent::Make
+            && intent == Intent::Apply
         {
-            charge.has_changed(partitions, self.version >= known_from);
+            charge.record_mutations(partitions, self.version >= known_from);
         }
     }
 

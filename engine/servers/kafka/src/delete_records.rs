@@ -26,13 +26,13 @@ pub(super) async fn delete_records(
 ) -> DeleteRecordsResponse {
     let mut queries = Vec::new();
     for topic in &request.topics {
-        let named = names::find(shard, TopicRef::Name(&topic.name));
+        let resolved = names::find(shard, TopicRef::Name(&topic.name));
         for partition in &topic.partitions {
-            let log = named
+            let log = resolved
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|named| named.partition(partition.partition_index));
-            queries.push(log.and_then(|log| Ok((log, before(partition.offset)?))));
+                .and_then(|resolved| resolved.partition(partition.partition_index));
+            queries.push(log.and_then(|log| Ok((log, delete_before(partition.offset)?))));
         }
     }
     let deleted = records::delete_before(shard, &context.caller(), queries).await;
@@ -66,7 +66,7 @@ pub(super) async fn delete_records(
 const TO_HIGH_WATERMARK: i64 = -1;
 
 /// Returns the first offset to keep, or `None` for the high watermark.
-fn before(offset: i64) -> Result<Option<Offset>, Rejection> {
+fn delete_before(offset: i64) -> Result<Option<Offset>, Rejection> {
     match (offset, u64::try_from(offset)) {
         (TO_HIGH_WATERMARK, _) => Ok(None),
         (_, Ok(offset)) => Ok(Some(Offset(offset))),
@@ -82,18 +82,18 @@ pub(super) fn authorize_delete_records(
     caller: &Caller<'_>,
     request: &mut DeleteRecordsRequest,
 ) -> Verdict {
-    let denied = guard::take_topics(caller, Operation::Delete, &mut request.topics, |it| {
+    let denied = guard::take_denied_topics(caller, Operation::Delete, &mut request.topics, |it| {
         &it.name
     });
-    let topics = guard::each(denied, |topic| DeleteRecordsTopicResult {
-        partitions: guard::each(topic.partitions, |it| DeleteRecordsPartitionResult {
+    let topics = guard::map_items(denied, |topic| DeleteRecordsTopicResult {
+        partitions: guard::map_items(topic.partitions, |it| DeleteRecordsPartitionResult {
             partition_index: it.partition_index,
             low_watermark: -1,
             error_code: guard::TOPIC_DENIED,
         }),
         name: topic.name,
     });
-    guard::withhold(DeleteRecordsResponse {
+    guard::allow_partially(DeleteRecordsResponse {
         topics,
         ..Default::default()
     })

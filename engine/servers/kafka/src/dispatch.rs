@@ -51,7 +51,7 @@ pub(super) enum Reply {
     /// An already encoded response.
     Encoded(Vec<Bytes>),
     /// The client wants no response.
-    Silence,
+    NoResponse,
     /// The connection is to be closed.
     Close,
 }
@@ -64,8 +64,8 @@ pub(super) async fn serve(
     memory: Memory,
 ) -> Reply {
     // Release the memory of a request that waits for other clients, which may need it.
-    let waits = matches!(request, Request::ShareFetch(_)) || groups::waits_for_members(&request);
-    let memory = (!waits).then_some(memory);
+    let may_wait = matches!(request, Request::ShareFetch(_)) || groups::waits_for_members(&request);
+    let memory = (!may_wait).then_some(memory);
     let handled = Box::pin(apis::handle(shard, context, request)).await;
     drop(memory);
     handled.map_or(Reply::Close, Reply::Response)

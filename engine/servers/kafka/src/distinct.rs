@@ -12,14 +12,14 @@ use millrace_runtime::collections::HashSet;
 /// Keys are compared by a 128-bit hash with a secret key. Storing the keys themselves would block
 /// the shard for 50 ms while 100,000 of them are freed.
 pub(super) fn distinct<T, K: Hash>(
-    named: impl IntoIterator<Item = T>,
+    items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> K,
 ) -> impl Iterator<Item = T> {
-    let mut known = HashSet::<[u64; 2]>::default();
-    named.into_iter().filter(move |one| {
-        let key = key(one);
-        let fingerprint = [0u8, 1].map(|half| known.hasher().hash_one((half, &key)));
-        known.insert(fingerprint)
+    let mut seen = HashSet::<[u64; 2]>::default();
+    items.into_iter().filter(move |item| {
+        let key = key(item);
+        let fingerprint = [0u8, 1].map(|half| seen.hasher().hash_one((half, &key)));
+        seen.insert(fingerprint)
     })
 }
 
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn duplicates_are_omitted() {
-        let named = distinct(["a", "b", "a", "c", "b"], |name| *name);
-        assert_eq!(named.collect::<Vec<_>>(), ["a", "b", "c"]);
+        let unique = distinct(["a", "b", "a", "c", "b"], |name| *name);
+        assert_eq!(unique.collect::<Vec<_>>(), ["a", "b", "c"]);
     }
 }

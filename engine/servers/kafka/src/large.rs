@@ -25,22 +25,22 @@ impl Listings {
         if !is_listing(request) {
             return None;
         }
-        self.turn_of(request.api()).await
+        self.permit_for(request.api()).await
     }
 
     /// Waits until no other listing of this API is being built. Metadata calls this itself, after
     /// its own waits, so that the requests of many clients do not wait one after the other.
-    pub(super) async fn turn_of(&self, api: ApiKey) -> Option<Permit> {
-        self.turns(api).acquire(1).await.ok()
+    pub(super) async fn permit_for(&self, api: ApiKey) -> Option<Permit> {
+        self.semaphore(api).acquire(1).await.ok()
     }
 
-    fn turns(&self, api: ApiKey) -> MemoryBudget {
-        let mut all = self.0.borrow_mut();
-        if let Some((_, turns)) = all.iter().find(|(known, _)| *known == api) {
+    fn semaphore(&self, api: ApiKey) -> MemoryBudget {
+        let mut by_api = self.0.borrow_mut();
+        if let Some((_, turns)) = by_api.iter().find(|(key, _)| *key == api) {
             return turns.clone();
         }
         let turns = MemoryBudget::new(1, usize::MAX);
-        all.push((api, turns.clone()));
+        by_api.push((api, turns.clone()));
         turns
     }
 }
@@ -73,7 +73,7 @@ pub(super) async fn encode(version: i16, correlation_id: i32, reply: Reply) -> R
     let Reply::Response(response) = reply else {
         return reply;
     };
-    let Some(items) = items(&response) else {
+    let Some(items) = item_count(&response) else {
         return Reply::Response(response);
     };
     let encode = move || dispatch::encode(version, correlation_id, &response);
@@ -83,7 +83,7 @@ pub(super) async fn encode(version: i16, correlation_id: i32, reply: Reply) -> R
 
 /// Counts the entries of a response. Returns `None` for other APIs, notably Fetch, whose pages must
 /// be dropped on their shard.
-fn items(response: &Response) -> Option<usize> {
+fn item_count(response: &Response) -> Option<usize> {
     fn nested<T>(outer: &[T], inner: impl Fn(&T) -> usize) -> usize {
         outer.len() + outer.iter().map(inner).sum::<usize>()
     }

@@ -11,15 +11,15 @@ use millrace_model::{BrokerId, ErrorCode, LeaderEpoch};
 use millrace_operations::operations::names::{self, TopicRef};
 use millrace_shard::shard::Shard;
 
-use super::cluster::{KnownBroker, WithoutListener, known_brokers, signed_epoch, signed_id};
+use super::cluster::{BrokerAddress, WithoutListener, registered_brokers, signed_epoch, signed_id};
 use super::context::RequestContext;
 
 /// The leader hints of one response.
 pub(super) struct Leaders<'a> {
     shard: &'a Shard,
     context: &'a RequestContext,
-    are_reported: bool,
-    named: BTreeSet<BrokerId>,
+    is_enabled: bool,
+    hinted: BTreeSet<BrokerId>,
     /// Computed for the first hint, because most responses have none.
     without_listener: Option<WithoutListener>,
 }
@@ -37,8 +37,8 @@ impl<'a> Leaders<'a> {
         Self {
             shard,
             context,
-            are_reported: context.version >= first,
-            named: BTreeSet::new(),
+            is_enabled: context.version >= first,
+            hinted: BTreeSet::new(),
             without_listener: None,
         }
     }
@@ -54,10 +54,10 @@ impl<'a> Leaders<'a> {
             code,
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
         );
-        if !self.are_reported || !is_new {
+        if !self.is_enabled || !is_new {
             return None;
         }
-        let log = names::find(self.shard, topic).and_then(|named| named.partition(partition));
+        let log = names::find(self.shard, topic).and_then(|resolved| resolved.partition(partition));
         let cluster = self.shard.metadata().cluster();
         let partition = cluster.partition(log.ok()?)?;
         let leader = partition.leader?;
@@ -70,10 +70,10 @@ impl<'a> Leaders<'a> {
 
     /// Returns the next leader of a partition, if this broker is shutting down.
     pub(super) fn next(&mut self, topic: TopicRef<'_>, partition: i32) -> Option<Leader> {
-        if !self.are_reported || !self.shard.metadata().is_leaving() {
+        if !self.is_enabled || !self.shard.metadata().is_shutting_down() {
             return None;
         }
-        let log = names::find(self.shard, topic).and_then(|named| named.partition(partition));
+        let log = names::find(self.shard, topic).and_then(|resolved| resolved.partition(partition));
         let (log, cluster) = (log.ok()?, self.shard.metadata().cluster());
         let successor = cluster.successor(log)?;
         let LeaderEpoch(epoch) = cluster.partition(log)?.leader_epoch;
@@ -90,7 +90,7 @@ impl<'a> Leaders<'a> {
         {
             return None;
         }
-        self.named.insert(leader);
+        self.hinted.insert(leader);
         Some(Leader {
             id: signed_id(Some(leader)),
             epoch: signed_epoch(epoch),
@@ -98,13 +98,13 @@ impl<'a> Leaders<'a> {
     }
 
     /// Returns the addresses of the hinted leaders.
-    pub(super) fn brokers(&self) -> Vec<KnownBroker> {
-        if self.named.is_empty() {
+    pub(super) fn brokers(&self) -> Vec<BrokerAddress> {
+        if self.hinted.is_empty() {
             return Vec::new();
         }
-        let named: Vec<i32> = self.named.iter().map(|id| signed_id(Some(*id))).collect();
-        let mut brokers = known_brokers(self.shard, self.context);
-        brokers.retain(|broker| named.contains(&broker.id));
+        let hinted: Vec<i32> = self.hinted.iter().map(|id| signed_id(Some(*id))).collect();
+        let mut brokers = registered_brokers(self.shard, self.context);
+        brokers.retain(|broker| hinted.contains(&broker.id));
         brokers
     }
 }

@@ -13,7 +13,7 @@ use futures_lite::future::or;
 use millrace_config::config::ByteSize;
 use millrace_net::task_watch::{Work, named};
 use millrace_net::{TcpAcceptor, TcpConnection, TimeSlice};
-use millrace_operations::operations::until_secured;
+use millrace_operations::operations::wait_until_secured;
 use millrace_replication::cluster::Cluster;
 use millrace_runtime::sleep;
 use millrace_shard::metrics::{Counter, Gauge};
@@ -43,7 +43,7 @@ const MAX_REJECTION_DELAY: Duration = Duration::from_secs(1);
 const IDLE_CHECKS: u32 = 8;
 
 /// Minimum interval between idle checks.
-const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MIN_IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Serves the Kafka protocol until the shard drains. Each acceptor comes with the index of its
 /// listener. Call this even without listeners, because the other protocols need the token keys.
@@ -67,7 +67,7 @@ pub fn serve(shard: &Rc<Shard>, acceptors: Vec<(usize, TcpAcceptor)>) {
 /// The connections of a shard.
 #[derive(Default)]
 pub struct Connections {
-    all: RefCell<Vec<Weak<Connection>>>,
+    connections: RefCell<Vec<Weak<Connection>>>,
     open: Cell<usize>,
     /// The number of open connections accepted here, including those that moved to other shards.
     permits: Arc<AtomicUsize>,
@@ -96,11 +96,11 @@ impl Connections {
     fn permit(
         &self,
         listener: &ServedListener,
-        wanted: usize,
+        requested_limit: usize,
         buffers: Option<ByteSize>,
     ) -> Option<ConnectionPermit> {
         // Allow at least one connection, so that a limit of 0 can be reverted.
-        let limit = wanted.max(1).min(self.limit.get());
+        let limit = requested_limit.max(1).min(self.limit.get());
         if self.permits.load(Ordering::Relaxed) >= limit {
             return None;
         }
@@ -114,11 +114,11 @@ impl Connections {
     }
 
     fn add(&self, connection: &Rc<Connection>) {
-        let mut all = self.all.borrow_mut();
-        if all.len() == all.capacity() {
-            all.retain(|connection| connection.strong_count() > 0);
+        let mut connections = self.connections.borrow_mut();
+        if connections.len() == connections.capacity() {
+            connections.retain(|connection| connection.strong_count() > 0);
         }
-        all.push(Rc::downgrade(connection));
+        connections.push(Rc::downgrade(connection));
         self.open.set(self.open.get() + 1);
         if self.open.get() == 1 {
             self.first_opened.notify();
@@ -127,13 +127,13 @@ impl Connections {
 
     /// Returns all connections, including some that have ended.
     pub(super) fn all(&self) -> Vec<Weak<Connection>> {
-        self.all.borrow().clone()
+        self.connections.borrow().clone()
     }
 
     /// Closes the connections of deleted users.
-    pub(super) fn end_revoked(&self, users: &Cluster) {
-        let all = self.all.borrow();
-        let revoked = all.iter().filter_map(Weak::upgrade);
+    pub(super) fn close_revoked(&self, users: &Cluster) {
+        let connections = self.connections.borrow();
+        let revoked = connections.iter().filter_map(Weak::upgrade);
         for connection in revoked.filter(|connection| connection.is_revoked(users)) {
             connection.end();
         }
@@ -141,15 +141,15 @@ impl Connections {
 
     /// Closes connections that have had traffic. Silent ones stay open, because other brokers use
     /// them to monitor this process.
-    pub(super) fn end_used(&self) {
-        let all = self.all.borrow();
-        let open = all.iter().filter_map(Weak::upgrade);
-        for connection in open.filter(|connection| connection.was_used()) {
+    pub(super) fn close_used(&self) {
+        let connections = self.connections.borrow();
+        let open = connections.iter().filter_map(Weak::upgrade);
+        for connection in open.filter(|connection| connection.has_traffic()) {
             connection.end();
         }
     }
 
-    async fn some_open(&self) {
+    async fn wait_until_non_empty(&self) {
         loop {
             let opened = self.first_opened.notified();
             if self.open.get() > 0 {
@@ -165,7 +165,7 @@ async fn accept(shard: Rc<Shard>, listener: Rc<ServedListener>, acceptor: TcpAcc
     // backlog until the broker has joined the cluster and has its users, ACLs and token keys.
     let secured = async {
         or(shard.joined().wait(), close_waiting_clients(&acceptor)).await;
-        until_secured(&shard).await;
+        wait_until_secured(&shard).await;
     };
     or(secured, shard.draining().wait()).await;
     let mut time_slice = TimeSlice::default();
@@ -211,12 +211,13 @@ async fn close_waiting_clients(acceptor: &TcpAcceptor) {
 
 fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     let metrics = shard.metrics();
-    let wanted = shard.connections_limit();
+    let requested_limit = shard.connections_limit();
     let buffers = shard.config().budgets.buffers;
-    let Some(permit) = shard
-        .service::<KafkaShard>()
-        .connections()
-        .permit(listener, wanted, buffers)
+    let Some(permit) =
+        shard
+            .service::<KafkaShard>()
+            .connections()
+            .permit(listener, requested_limit, buffers)
     else {
         metrics.count(Counter::KafkaConnectionsRefused);
         millrace_log::debug!(listener = listener.name(), peer = %socket.peer(), "closed a Kafka connection that exceeds the connection limit");
@@ -224,13 +225,13 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     };
     let account = shard.quotas().of_address(socket.peer().ip());
     if let Some(account) = account {
-        let owed = account.owed();
-        if !owed.is_zero() {
+        let throttle_time = account.throttle_time();
+        if !throttle_time.is_zero() {
             metrics.count(Counter::KafkaConnectionsRefused);
             millrace_log::debug!(peer = %socket.peer(), "closed a Kafka connection that exceeds connection_creation_rate");
             shard.spawn(async move {
                 // Delay the close, or the client would reconnect immediately.
-                sleep(owed.min(MAX_REJECTION_DELAY)).await;
+                sleep(throttle_time.min(MAX_REJECTION_DELAY)).await;
                 drop((socket, permit));
             });
             return;
@@ -244,17 +245,17 @@ fn admit(shard: &Rc<Shard>, listener: &ServedListener, socket: TcpConnection) {
     }
     metrics.count(Counter::KafkaConnectionsOpened);
     let handoff = Handoff::new(listener.index(), shard.id(), permit);
-    begin(shard, socket, handoff);
+    start_connection(shard, socket, handoff);
 }
 
 /// Takes over a connection from another shard.
 pub(crate) async fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
     // This shard may learn of the first user a moment later than the one that accepted.
-    until_secured(shard).await;
+    wait_until_secured(shard).await;
     match TcpConnection::join(moving.socket, shard.spinner()) {
         Ok(socket) => {
             shard.metrics().count(Counter::KafkaConnectionsMoved);
-            begin(shard, socket.with_tls(moving.tls), moving.handoff);
+            start_connection(shard, socket.with_tls(moving.tls), moving.handoff);
         }
         Err(error) => {
             moving.handoff.close_share_sessions(shard);
@@ -263,7 +264,7 @@ pub(crate) async fn take_over(shard: &Rc<Shard>, moving: MovingConnection) {
     }
 }
 
-fn begin(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
+fn start_connection(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
     let metrics = shard.metrics();
     metrics.raise(Gauge::KafkaConnections, 1);
     let connection = Connection::new(shard, socket, handoff);
@@ -273,7 +274,7 @@ fn begin(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
     let serving = async move {
         connection.serve().await;
         counted.open.set(counted.open.get() - 1);
-        metrics.lower(Gauge::KafkaConnections, 1);
+        metrics.decrease(Gauge::KafkaConnections, 1);
     };
     shard.spawn_session(named(Work::KafkaConnection, serving));
 }
@@ -281,15 +282,15 @@ fn begin(shard: &Rc<Shard>, socket: TcpConnection, handoff: Handoff) {
 /// Closes idle connections. Never returns, and sets no timer while there are no connections.
 async fn close_idle(shard: Rc<Shard>, connections: Rc<Connections>) {
     loop {
-        connections.some_open().await;
+        connections.wait_until_non_empty().await;
         let limit = shard.config().connections_max_idle.0;
-        sleep((limit / IDLE_CHECKS).max(MIN_PAUSE)).await;
+        sleep((limit / IDLE_CHECKS).max(MIN_IDLE_CHECK_INTERVAL)).await;
         let now = millrace_runtime::now();
-        let all: Vec<_> = {
-            let all = connections.all.borrow();
-            all.iter().filter_map(Weak::upgrade).collect()
+        let tracked: Vec<_> = {
+            let tracked = connections.connections.borrow();
+            tracked.iter().filter_map(Weak::upgrade).collect()
         };
-        for connection in all {
+        for connection in tracked {
             if connection.is_idle(now, limit) {
                 connection.end();
             }

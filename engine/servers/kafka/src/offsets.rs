@@ -57,12 +57,12 @@ pub(super) async fn list(
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partitions.len()).await;
-        let named = names::find(shard, TopicRef::Name(&topic.name));
+        let resolved = names::find(shard, TopicRef::Name(&topic.name));
         for partition in &topic.partitions {
-            let log = named
+            let log = resolved
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|named| named.partition(partition.partition_index));
+                .and_then(|resolved| resolved.partition(partition.partition_index));
             let is_double = duplicates.contains(&(topic.name.as_str(), partition.partition_index));
             queries.push(log.and_then(|log| {
                 if is_double {
@@ -79,13 +79,13 @@ pub(super) async fn list(
         .ok()
         .filter(|it| *it > 0)
         .map(Duration::from_millis);
-    let found =
+    let results =
         records::find_offsets_within(shard, &context.caller(), isolation, queries, timeout).await;
-    let mut responses = found.into_iter();
+    let mut responses = results.into_iter();
     let mut partition = |requested: &ListOffsetsPartition| {
         let response = responses.next().expect("there is one result per partition");
-        let (error_code, found) = match response {
-            Ok(found) => (ErrorCode::None, found),
+        let (error_code, results) = match response {
+            Ok(results) => (ErrorCode::None, results),
             Err(rejection) if rejection.code == ErrorCode::OffsetNotAvailable => {
                 (not_available(version), None)
             }
@@ -94,10 +94,10 @@ pub(super) async fn list(
         ListOffsetsPartitionResponse {
             partition_index: requested.partition_index,
             error_code: error_code as i16,
-            timestamp: found.map_or(-1, |found| found.timestamp.0),
-            offset: found.map_or(-1, |found| signed(found.offset)),
-            leader_epoch: match found {
-                Some(found) if version >= 4 => signed_epoch(found.leader_epoch),
+            timestamp: results.map_or(-1, |results| results.timestamp.0),
+            offset: results.map_or(-1, |results| signed(results.offset)),
+            leader_epoch: match results {
+                Some(results) if version >= 4 => signed_epoch(results.leader_epoch),
                 _ => -1,
             },
         }
@@ -165,33 +165,33 @@ pub(super) async fn for_leader_epoch(
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partitions.len()).await;
-        let named = names::find(shard, TopicRef::Name(&topic.topic));
+        let resolved = names::find(shard, TopicRef::Name(&topic.topic));
         for partition in &topic.partitions {
-            let log = named
+            let log = resolved
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|named| named.partition(partition.partition));
+                .and_then(|resolved| resolved.partition(partition.partition));
             // Treat a negative epoch as one that never occurs.
             let requested = epoch(partition.leader_epoch).unwrap_or(LeaderEpoch(u32::MAX));
             let current = epoch(partition.current_leader_epoch);
             queries.push(log.map(|log| (log, (requested, current))));
         }
     }
-    let found = records::find_ends_of_epochs(shard, &context.caller(), queries).await;
-    let mut responses = found.into_iter();
+    let results = records::find_epoch_end_offsets(shard, &context.caller(), queries).await;
+    let mut responses = results.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().map(|requested| {
             let response = responses.next().expect("there is one result per partition");
-            let (code, found) = match response {
-                Ok(found) => (ErrorCode::None, found),
+            let (code, results) = match response {
+                Ok(results) => (ErrorCode::None, results),
                 Err(rejection) => (rejection.code, None),
             };
             EpochEndOffset {
                 error_code: code as i16,
                 partition: requested.partition,
-                leader_epoch: found.map_or(-1, |(epoch, _)| signed_epoch(epoch)),
-                end_offset: found.map_or(-1, |(_, end)| signed(end)),
+                leader_epoch: results.map_or(-1, |(epoch, _)| signed_epoch(epoch)),
+                end_offset: results.map_or(-1, |(_, end)| signed(end)),
             }
         });
         topics.push(OffsetForLeaderTopicResult {
@@ -207,18 +207,19 @@ pub(super) async fn for_leader_epoch(
 
 /// Authorizes the topics of a ListOffsets request.
 pub(super) fn authorize_list(caller: &Caller<'_>, request: &mut ListOffsetsRequest) -> Verdict {
-    let denied = guard::take_topics(caller, Operation::Describe, &mut request.topics, |it| {
-        &it.name
-    });
-    let topics = guard::each(denied, |topic| ListOffsetsTopicResponse {
-        partitions: guard::each(topic.partitions, |it| ListOffsetsPartitionResponse {
+    let denied =
+        guard::take_denied_topics(caller, Operation::Describe, &mut request.topics, |it| {
+            &it.name
+        });
+    let topics = guard::map_items(denied, |topic| ListOffsetsTopicResponse {
+        partitions: guard::map_items(topic.partitions, |it| ListOffsetsPartitionResponse {
             partition_index: it.partition_index,
             error_code: guard::TOPIC_DENIED,
             ..Default::default()
         }),
         name: topic.name,
     });
-    guard::withhold(ListOffsetsResponse {
+    guard::allow_partially(ListOffsetsResponse {
         topics,
         ..Default::default()
     })
@@ -230,18 +231,18 @@ pub(super) fn authorize_for_leader_epoch(
     request: &mut OffsetForLeaderEpochRequest,
 ) -> Verdict {
     let allows_all = caller.can(Operation::ClusterAction, Resource::CLUSTER);
-    let denied = guard::take(&mut request.topics, |it| {
+    let denied = guard::take_denied(&mut request.topics, |it| {
         allows_all || caller.has_permission(Operation::Describe, Resource::topic(&it.topic))
     });
-    let topics = guard::each(denied, |topic| OffsetForLeaderTopicResult {
-        partitions: guard::each(topic.partitions, |it| EpochEndOffset {
+    let topics = guard::map_items(denied, |topic| OffsetForLeaderTopicResult {
+        partitions: guard::map_items(topic.partitions, |it| EpochEndOffset {
             error_code: guard::TOPIC_DENIED,
             partition: it.partition,
             ..Default::default()
         }),
         topic: topic.topic,
     });
-    guard::withhold(OffsetForLeaderEpochResponse {
+    guard::allow_partially(OffsetForLeaderEpochResponse {
         topics,
         ..Default::default()
     })

@@ -56,7 +56,7 @@ fn messages(setup: AccessSetup, listeners: &[KafkaListener], allow_everyone: boo
     for listener in listeners {
         let requires_login = match listener.protocol {
             ListenerProtocol::Adaptive => setup.enforcement().requires_logins,
-            _ => !listener.admits_anonymous(),
+            _ => !listener.allows_anonymous(),
         };
         match requires_login {
             true => messages.push(authenticated(setup, listener)),
@@ -111,14 +111,14 @@ fn authenticated(setup: AccessSetup, listener: &KafkaListener) -> Message {
     };
     let offered = logins::offered(listener, setup.has_issuer, true).into_iter();
     let mut methods: Vec<&str> = offered.filter(is_usable).map(Mechanism::name).collect();
-    let takes_certificates = match listener.protocol {
+    let accepts_certificates = match listener.protocol {
         ListenerProtocol::Adaptive => setup.has_client_ca,
-        named => named == ListenerProtocol::Ssl,
+        protocol => protocol == ListenerProtocol::Ssl,
     };
     if setup.listeners == Listeners::AdaptiveWithCertificates {
         methods.clear();
     }
-    methods.extend(takes_certificates.then_some("a client certificate"));
+    methods.extend(accepts_certificates.then_some("a client certificate"));
     if methods.is_empty() {
         return Message::Error(format!(
             "{label}: a login is required, but no client can log in because there is no user: set bootstrap.user.file, or see docs/security.md"
@@ -215,28 +215,28 @@ mod tests {
     #[test]
     fn the_default_port_is_reported_as_open_or_unusable_only_if_it_is() {
         let port = [listener("KAFKA", ListenerProtocol::Adaptive)];
-        let only = |setup| lines(setup, &port).join("\n");
+        let text = |setup| lines(setup, &port).join("\n");
         let open = AccessSetup::default();
-        assert!(only(open).starts_with("warning any client that can reach 0.0.0.0:9092 may read"));
+        assert!(text(open).starts_with("warning any client that can reach 0.0.0.0:9092 may read"));
         let with_issuer = AccessSetup {
             has_issuer: true,
             ..open
         };
         assert_eq!(
-            only(with_issuer),
+            text(with_issuer),
             "info the Kafka port: clients must authenticate with OAUTHBEARER; ACLs are not enforced, so they have full access"
         );
         let required = AccessSetup {
             mode: Mode::Required,
             ..open
         };
-        assert!(only(required).starts_with("error the Kafka port: a login is required"));
+        assert!(text(required).starts_with("error the Kafka port: a login is required"));
         let with_certificates = AccessSetup {
             has_client_ca: true,
             ..required
         };
         assert_eq!(
-            only(with_certificates),
+            text(with_certificates),
             "info the Kafka port: clients must authenticate with a client certificate; ACLs apply"
         );
     }
@@ -273,8 +273,8 @@ mod tests {
             has_users: true,
             ..AccessSetup::default()
         };
-        let inside = listener("INSIDE", ListenerProtocol::Plaintext);
-        let lines = lines(setup, &[inside, outside]);
+        let internal = listener("INSIDE", ListenerProtocol::Plaintext);
+        let lines = lines(setup, &[internal, outside]);
         let expected = [
             "warning listener INSIDE (PLAINTEXT): any client that can reach",
             "info listener OUTSIDE (SASL_PLAINTEXT): clients must authenticate with PLAIN;",

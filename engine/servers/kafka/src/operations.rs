@@ -7,11 +7,11 @@ use millrace_security::rules::Resource;
 /// requested".
 pub(super) fn authorized_operations(
     caller: &Caller<'_>,
-    with: Resource<'_>,
+    resource: Resource<'_>,
     is_requested: bool,
 ) -> i32 {
     match is_requested {
-        true => caller.operations(with),
+        true => caller.operations(resource),
         false => i32::MIN,
     }
 }

@@ -32,9 +32,9 @@ pub(super) async fn init(
         producer_epoch: Producer::NONE.epoch.0,
         ..Default::default()
     };
-    let given = producer(request.producer_id, request.producer_epoch);
+    let requested = producer(request.producer_id, request.producer_epoch);
     // Id and epoch must be both set or both unset.
-    if (given.id == Producer::NONE.id) != (given.epoch == Producer::NONE.epoch) {
+    if (requested.id == Producer::NONE.id) != (requested.epoch == Producer::NONE.epoch) {
         return rejected(ErrorCode::InvalidRequest);
     }
     let caller = context.caller();
@@ -50,7 +50,7 @@ pub(super) async fn init(
     let init = Request::Init(InitProducer {
         transactional_id: Some(transactional_id),
         timeout_ms: request.transaction_timeout_ms,
-        producer: given,
+        producer: requested,
     });
     match transactions::call_local(shard, &caller, init).await {
         Response::Initialized(producer) => InitProducerIdResponse {
@@ -73,12 +73,12 @@ pub(super) async fn describe(
     let mut pace = shard.pace();
     for topic in &request.topics {
         pace.steps(topic.partition_indexes.len()).await;
-        let named = names::find(shard, TopicRef::Name(&topic.name));
+        let resolved = names::find(shard, TopicRef::Name(&topic.name));
         for index in &topic.partition_indexes {
-            let log = named
+            let log = resolved
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|named| named.partition(*index));
+                .and_then(|resolved| resolved.partition(*index));
             queries.push(log.map(|log| (log, ())));
         }
     }
@@ -143,9 +143,10 @@ pub(super) fn authorize_describe(
     caller: &Caller<'_>,
     request: &mut DescribeProducersRequest,
 ) -> Verdict {
-    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
-    let topics = guard::each(denied, |topic| DescribeProducersTopicResponse {
-        partitions: guard::each(topic.partition_indexes, |partition_index| {
+    let denied =
+        guard::take_denied_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    let topics = guard::map_items(denied, |topic| DescribeProducersTopicResponse {
+        partitions: guard::map_items(topic.partition_indexes, |partition_index| {
             DescribeProducersPartitionResponse {
                 partition_index,
                 error_code: guard::TOPIC_DENIED,
@@ -154,7 +155,7 @@ pub(super) fn authorize_describe(
         }),
         name: topic.name,
     });
-    guard::withhold(DescribeProducersResponse {
+    guard::allow_partially(DescribeProducersResponse {
         topics,
         ..Default::default()
     })

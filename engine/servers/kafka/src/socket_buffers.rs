@@ -22,7 +22,7 @@ pub(super) struct SocketBuffers(Arc<AtomicUsize>);
 /// The share of one connection. It is released on drop, on any shard.
 pub(super) struct BufferShare {
     pool: Arc<AtomicUsize>,
-    taken: usize,
+    reserved: usize,
     /// The size of the connection's buffers; `None` leaves it to the kernel.
     pub(super) len: Option<usize>,
 }
@@ -31,21 +31,21 @@ impl SocketBuffers {
     /// Allocates the share of a new connection, on a shard with `budget` bytes for up to
     /// `connections`.
     pub(super) fn share(&self, budget: usize, connections: usize) -> BufferShare {
-        let even = MIN_LEN + budget / 2 / connections.max(1);
-        let left = (budget / 2).saturating_sub(self.0.load(Ordering::Relaxed));
-        let taken = (left / DIVISOR).min(AUTOMATIC_LEN.saturating_sub(even));
-        self.0.fetch_add(taken, Ordering::Relaxed);
+        let base_share = MIN_LEN + budget / 2 / connections.max(1);
+        let available = (budget / 2).saturating_sub(self.0.load(Ordering::Relaxed));
+        let reserved = (available / DIVISOR).min(AUTOMATIC_LEN.saturating_sub(base_share));
+        self.0.fetch_add(reserved, Ordering::Relaxed);
         BufferShare {
             pool: Arc::clone(&self.0),
-            taken,
-            len: Some(even + taken).filter(|len| *len < AUTOMATIC_LEN),
+            reserved,
+            len: Some(base_share + reserved).filter(|len| *len < AUTOMATIC_LEN),
         }
     }
 }
 
 impl Drop for BufferShare {
     fn drop(&mut self) {
-        self.pool.fetch_sub(self.taken, Ordering::Relaxed);
+        self.pool.fetch_sub(self.reserved, Ordering::Relaxed);
     }
 }
 
@@ -57,12 +57,12 @@ mod tests {
     fn all_buffers_together_stay_within_the_budget_and_are_returned() {
         let (buffers, budget, connections) = (SocketBuffers::default(), 6 << 20, 500);
         let share = || buffers.share(budget, connections);
-        let all: Vec<_> = (0..connections).map(|_| share()).collect();
-        let total: usize = all.iter().filter_map(|share| share.len).sum();
+        let shares: Vec<_> = (0..connections).map(|_| share()).collect();
+        let total: usize = shares.iter().filter_map(|share| share.len).sum();
         assert!(total <= budget + connections * MIN_LEN);
-        let first = all[0].len;
+        let first = shares[0].len;
         assert!(first > Some(128 << 10));
-        drop(all);
+        drop(shares);
         assert_eq!(share().len, first);
     }
 

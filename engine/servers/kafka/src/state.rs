@@ -29,7 +29,7 @@ use super::telemetry::Telemetry;
 const MAX_OVERDRAFT_WAITERS: usize = 64 * 1024;
 
 /// Maximum size of the one frame buffer that a shard keeps for reuse.
-const SPARE_LEN: usize = 1 << 20;
+const MAX_SPARE_LEN: usize = 1 << 20;
 
 /// Frame buffers are rounded up to whole pages, so that a slightly longer frame can reuse one.
 const PAGE: usize = 4096;
@@ -48,7 +48,7 @@ pub struct KafkaShard {
     issuer: Issuer,
     telemetry: Telemetry,
     /// Producers with batches rejected for an unknown partition, by topic and partition index.
-    unplaced: RejectedSequences<(String, i32)>,
+    unresolved: RejectedSequences<(String, i32)>,
     /// The last large frame. Once its batches are copied, this is the only reference.
     last_frame: Cell<Bytes>,
     produce_buffers: ProduceBuffers,
@@ -79,7 +79,7 @@ impl KafkaShard {
             share_sessions,
             issuer: Issuer::default(),
             telemetry: Telemetry::default(),
-            unplaced: RejectedSequences::default(),
+            unresolved: RejectedSequences::default(),
             last_frame: Cell::default(),
             produce_buffers: ProduceBuffers::default(),
         }
@@ -90,7 +90,7 @@ impl Service for KafkaShard {
     fn cluster_changed(&self, shard: &Rc<Shard>, changes: &[Changed]) {
         let is_of_a_user = |change: &Changed| matches!(change, Changed::User(_) | Changed::Tokens);
         if changes.iter().any(is_of_a_user) {
-            self.connections.end_revoked(&shard.metadata().cluster());
+            self.connections.close_revoked(&shard.metadata().cluster());
         }
     }
 
@@ -98,12 +98,12 @@ impl Service for KafkaShard {
         for (listener, settings) in self.listeners.iter().zip(shard.config().kafka_listeners()) {
             listener.configure(settings);
         }
-        self.connections.end_revoked(&shard.metadata().cluster());
+        self.connections.close_revoked(&shard.metadata().cluster());
         self.issuer.configured();
     }
 
     fn disconnect_clients(&self) {
-        self.connections.end_used();
+        self.connections.close_used();
     }
 
     fn send_outbox(&self) {
@@ -157,19 +157,19 @@ impl KafkaShard {
     /// because it is still in the CPU cache. A much larger buffer is not reused: a short request
     /// may wait for a long time and is charged only for its length.
     pub(crate) fn frame_memory(&self, len: usize) -> BytesMut {
-        let wanted = len.next_multiple_of(PAGE);
+        let capacity = len.next_multiple_of(PAGE);
         match self.last_frame.take().try_into_mut() {
-            Ok(mut last) if (len..=2 * wanted).contains(&last.capacity()) => {
+            Ok(mut last) if (len..=2 * capacity).contains(&last.capacity()) => {
                 last.clear();
                 last
             }
-            _ => BytesMut::with_capacity(wanted),
+            _ => BytesMut::with_capacity(capacity),
         }
     }
 
     /// Keeps a frame's buffer for the next frame, which reuses it if it is free by then.
     pub(crate) fn reuse(&self, frame: &Bytes) {
-        if frame.len() <= SPARE_LEN {
+        if frame.len() <= MAX_SPARE_LEN {
             self.last_frame.set(frame.clone());
         }
     }
@@ -206,8 +206,8 @@ impl KafkaShard {
     }
 
     /// Producers that sent to a partition before this broker knew of it.
-    pub(crate) fn unplaced(&self) -> &RejectedSequences<(String, i32)> {
-        &self.unplaced
+    pub(crate) fn unresolved(&self) -> &RejectedSequences<(String, i32)> {
+        &self.unresolved
     }
 
     /// Returns the queues of batches that cannot be appended yet.

@@ -90,18 +90,18 @@ async fn add_or_verify(
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let caller = context.caller();
     let id = Resource::transactional_id(&request.transactional_id);
-    if let Err(rejection) = caller.may(Operation::Write, id) {
+    if let Err(rejection) = caller.authorize(Operation::Write, id) {
         return topic_results(request.topics, |_, _| rejection.code);
     }
     let check = |topic: &str, partition: i32| {
-        let named = names::find(shard, TopicRef::Name(topic))?;
-        let log = named.partition(partition)?;
+        let resolved = names::find(shard, TopicRef::Name(topic))?;
+        let log = resolved.partition(partition)?;
         shard.metadata().check_writable(log)
     };
     let (mut errors, mut partitions) = (Vec::new(), Partitions::default());
     for topic in &request.topics {
         // Authorize first, so that the error does not reveal whether the topic exists.
-        let allowed = caller.may(Operation::Write, Resource::topic(&topic.name));
+        let allowed = caller.authorize(Operation::Write, Resource::topic(&topic.name));
         for partition in &topic.partitions {
             let checked = allowed
                 .clone()

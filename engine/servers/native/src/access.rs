@@ -45,13 +45,13 @@ pub(super) async fn respond(
             AccessTold::Done
         }
         AccessAsk::FindRules(filter) => {
-            let found = filter_from_wire(&filter).and_then(|it| rules::find(shard, caller, &it))?;
-            AccessTold::Rules(found.iter().map(|acl| rule_to_wire(acl)).collect())
+            let acls = filter_from_wire(&filter).and_then(|it| rules::find(shard, caller, &it))?;
+            AccessTold::Rules(acls.iter().map(|acl| rule_to_wire(acl)).collect())
         }
         AccessAsk::ExchangeRules { remove, add } => {
             let remove: Result<_, _> = remove.iter().map(filter_from_wire).collect();
             let add: Result<_, _> = add.iter().map(rule_from_wire).collect();
-            let removed = rules::exchange(shard, caller, remove?, add?).await?;
+            let removed = rules::replace(shard, caller, remove?, add?).await?;
             let response = |rules: &Vec<Acl>| rules.iter().map(rule_to_wire).collect();
             AccessTold::Removed(removed.iter().map(response).collect())
         }
@@ -73,9 +73,9 @@ pub(super) async fn respond(
                 address: address.unwrap_or(caller.address),
             };
             let with = Resource { kind, name: &name };
-            let explained = rules::explain(shard, caller, subject, operation, with)?;
+            let explanation = rules::explain(shard, caller, subject, operation, with)?;
             let rules_hold = shard.access().rules().is_some();
-            AccessTold::Explained(explanation_to_wire(explained, rules_hold))
+            AccessTold::Explained(explanation_to_wire(explanation, rules_hold))
         }
     };
     Ok(Response::Access(Box::new(response)))

@@ -19,7 +19,7 @@ const GROWTH: u32 = 4;
 /// The stream limit of one connection.
 pub(super) struct StreamLimit {
     open: Rc<Cell<u32>>,
-    allowed: u32,
+    limit: u32,
 }
 
 /// Counts as one open stream until it is dropped.
@@ -29,16 +29,16 @@ impl StreamLimit {
     pub(super) fn new() -> Self {
         Self {
             open: Rc::default(),
-            allowed: TransportLimits::broker().streams,
+            limit: TransportLimits::broker().streams,
         }
     }
 
     /// Counts an accepted stream, and raises the limit if half of it is in use.
     pub(super) fn opened(&mut self, connection: &Connection) -> OpenStream {
         self.open.set(self.open.get() + 1);
-        if self.open.get() >= self.allowed / 2 && self.allowed < MAX_STREAMS {
-            self.allowed = (self.allowed * GROWTH).min(MAX_STREAMS);
-            connection.set_max_concurrent_bi_streams(VarInt::from_u32(self.allowed));
+        if self.open.get() >= self.limit / 2 && self.limit < MAX_STREAMS {
+            self.limit = (self.limit * GROWTH).min(MAX_STREAMS);
+            connection.set_max_concurrent_bi_streams(VarInt::from_u32(self.limit));
         }
         OpenStream(Rc::clone(&self.open))
     }

@@ -15,8 +15,8 @@ use millrace_config::config::Security;
 use millrace_controller::QUIC_LISTENER;
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_operations::operations::{
-    Caller, CallerIdentity, Permissions, Protocol, awaited_security, is_secured, names,
-    until_secured,
+    Caller, CallerIdentity, Permissions, Protocol, is_secured, missing_security, names,
+    wait_until_secured,
 };
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
@@ -67,7 +67,7 @@ impl CallerState {
             address: self.address,
             protocol: Protocol::Native,
             listener: QUIC_LISTENER,
-            permissions: self.rules.as_deref().map(Permissions::of),
+            permissions: self.rules.as_deref().map(Permissions::uncached),
             audit: &self.audit,
         }
     }
@@ -116,8 +116,8 @@ pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Rejection> {
     if is_secured(shard) {
         return Ok(());
     }
-    Box::pin(or(until_secured(shard), sleep(SECURING_TIME))).await;
-    awaited_security(shard).map_or(Ok(()), |missing| {
+    Box::pin(or(wait_until_secured(shard), sleep(SECURING_TIME))).await;
+    missing_security(shard).map_or(Ok(()), |missing| {
         let message = format!("{missing}; try another broker or retry later");
         Err(Rejection::new(ErrorCode::NotLeaderOrFollower, message))
     })
@@ -125,25 +125,25 @@ pub(super) async fn check_secured(shard: &Rc<Shard>) -> Result<(), Rejection> {
 
 /// Returns whether the caller may be subject to ACLs that this broker does not know yet, because it
 /// has not joined its cluster.
-pub(super) fn may_be_bound(shard: &Shard, caller: &Caller<'_>) -> bool {
-    let is_here = caller.address.to_canonical().is_loopback();
-    caller.broker().is_none() && !is_here && shard.config().security != Security::Open
+pub(super) fn may_be_restricted(shard: &Shard, caller: &Caller<'_>) -> bool {
+    let is_local = caller.address.to_canonical().is_loopback();
+    caller.broker().is_none() && !is_local && shard.config().security != Security::Open
 }
 
 /// The permission that a produce or consume stream needs while it is open.
 #[derive(Clone, Copy)]
-pub(super) struct Need<'a> {
+pub(super) struct StreamPermission<'a> {
     pub(super) operation: Operation,
     pub(super) topic: TopicId,
     /// The transactional id that the stream writes under, if any.
     pub(super) transactional_id: Option<&'a str>,
 }
 
-impl Need<'_> {
+impl StreamPermission<'_> {
     /// Checks that the caller has this permission.
     pub(super) fn check(&self, shard: &Shard, caller: &Caller<'_>) -> Result<(), Rejection> {
         if let Some(id) = self.transactional_id {
-            caller.may(Operation::Write, Resource::transactional_id(id))?;
+            caller.authorize(Operation::Write, Resource::transactional_id(id))?;
         }
         names::may_use(shard, caller, self.operation, self.topic)
     }
@@ -154,7 +154,7 @@ impl Need<'_> {
             let changed = shard.access().changed();
             let rules = rules_for(shard, caller);
             let caller = Caller {
-                permissions: rules.as_deref().map(Permissions::of),
+                permissions: rules.as_deref().map(Permissions::uncached),
                 ..*caller
             };
             if let Err(rejection) = self.check(shard, &caller) {

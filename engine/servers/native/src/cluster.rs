@@ -145,8 +145,10 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
     let mut brokers = broker_statuses(&cluster, &cluster_summary(shard, &cluster).await);
     if shard.check_joined().is_err() {
         // The image is from an earlier broker epoch, in which this broker was active.
-        let own = brokers.iter_mut().find(|it| it.info.id == shard.broker());
-        own.into_iter().for_each(|it| it.mode = BrokerMode::Fenced);
+        let local = brokers.iter_mut().find(|it| it.info.id == shard.broker());
+        local
+            .into_iter()
+            .for_each(|it| it.mode = BrokerMode::Fenced);
     }
     ClusterDescription {
         cluster_id: shard.cluster_id().to_owned(),
@@ -163,7 +165,7 @@ async fn describe(shard: &Shard, status: &ControllerStatus) -> ClusterDescriptio
 }
 
 fn broker_statuses(cluster: &Cluster, summary: &ClusterSummary) -> Vec<BrokerStanding> {
-    let held = |id| summary.brokers.get(&id).copied().unwrap_or_default();
+    let counts_of = |id| summary.brokers.get(&id).copied().unwrap_or_default();
     cluster
         .brokers()
         .map(|broker| BrokerStanding {
@@ -175,8 +177,8 @@ fn broker_statuses(cluster: &Cluster, summary: &ClusterSummary) -> Vec<BrokerSta
             },
             cordoned: broker.cordoned,
             epoch: broker.epoch,
-            leaders: held(broker.id).0,
-            replicas: held(broker.id).1,
+            leaders: counts_of(broker.id).0,
+            replicas: counts_of(broker.id).1,
         })
         .collect()
 }

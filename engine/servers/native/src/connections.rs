@@ -33,7 +33,7 @@ const MAX_OPENING: usize = 64;
 /// The registry of a shard's native connections.
 #[derive(Default)]
 pub struct NativeConnections {
-    all: RefCell<Vec<Weak<NativeConnection>>>,
+    connections: RefCell<Vec<Weak<NativeConnection>>>,
 }
 
 /// The state of one connection.
@@ -53,7 +53,7 @@ pub(super) struct NativeConnection {
     /// The client id and group from the last group heartbeat.
     member: RefCell<Option<(String, Option<String>)>>,
     /// The number of stream frames at the last sample, and when it last changed.
-    moved: Cell<(u64, Instant)>,
+    activity: Cell<(u64, Instant)>,
     /// The sent and lost packets that the metrics already include.
     counted_packets: Cell<(u64, u64)>,
 }
@@ -74,7 +74,10 @@ impl Service for NativeConnections {
 
     fn disconnect_clients(&self) {
         let code = super::stream::application_code(ErrorCode::NotLeaderOrFollower);
-        let open = self.alive().into_iter().filter_map(|it| it.upgrade());
+        let open = self
+            .live_connections()
+            .into_iter()
+            .filter_map(|it| it.upgrade());
         for client in open.filter(|connection| connection.broker.is_none()) {
             client
                 .connection
@@ -82,13 +85,16 @@ impl Service for NativeConnections {
         }
     }
 
-    fn minute_over(&self) -> ServiceFuture<'_, ()> {
+    fn minute_ended(&self) -> ServiceFuture<'_, ()> {
         Box::pin(self.sample_activity())
     }
 
     fn gather<'a>(&'a self, shard: &'a Shard) -> ServiceFuture<'a, ()> {
         Box::pin(async move {
-            let open = self.alive().into_iter().filter_map(|it| it.upgrade());
+            let open = self
+                .live_connections()
+                .into_iter()
+                .filter_map(|it| it.upgrade());
             let mut pace = shard.pace();
             pace.for_each(open, |it| it.count_packets(shard.metrics()))
                 .await;
@@ -120,19 +126,19 @@ impl NativeConnections {
             ended: Cell::new(0),
             client_id: RefCell::default(),
             member: RefCell::default(),
-            moved: Cell::new((0, now)),
+            activity: Cell::new((0, now)),
             counted_packets: Cell::default(),
         });
-        let mut all = self.all.borrow_mut();
-        if all.len() == all.capacity() {
-            all.retain(|connection| connection.strong_count() > 0);
+        let mut connections = self.connections.borrow_mut();
+        if connections.len() == connections.capacity() {
+            connections.retain(|connection| connection.strong_count() > 0);
         }
-        all.push(Rc::downgrade(&added));
+        connections.push(Rc::downgrade(&added));
         added
     }
 
     fn close_revoked(&self, shard: &Shard) {
-        for connection in self.alive().iter().filter_map(Weak::upgrade) {
+        for connection in self.live_connections().iter().filter_map(Weak::upgrade) {
             if connection.login.is_revoked(shard) {
                 login::close(&connection.connection, b"the user was deleted");
             }
@@ -142,7 +148,7 @@ impl NativeConnections {
     /// Samples the activity of all connections.
     async fn sample_activity(&self) {
         let mut time_slice = TimeSlice::default();
-        for connection in self.alive() {
+        for connection in self.live_connections() {
             if let Some(connection) = connection.upgrade() {
                 connection.sample_activity(millrace_runtime::now());
             }
@@ -153,7 +159,7 @@ impl NativeConnections {
     /// Lists all connections.
     async fn describe(&self, shard: &Shard) -> Vec<Connected> {
         let (mut entries, mut time_slice) = (Vec::new(), TimeSlice::default());
-        for connection in self.alive() {
+        for connection in self.live_connections() {
             if let Some(connection) = connection.upgrade() {
                 entries.push(connection.describe(shard));
             }
@@ -162,10 +168,10 @@ impl NativeConnections {
         entries
     }
 
-    fn alive(&self) -> Vec<Weak<NativeConnection>> {
-        let mut all = self.all.borrow_mut();
-        all.retain(|connection| connection.strong_count() > 0);
-        all.clone()
+    fn live_connections(&self) -> Vec<Weak<NativeConnection>> {
+        let mut connections = self.connections.borrow_mut();
+        connections.retain(|connection| connection.strong_count() > 0);
+        connections.clone()
     }
 }
 
@@ -191,7 +197,7 @@ impl NativeConnection {
     }
 
     /// Records a new stream.
-    pub(super) fn stream_began(&self) {
+    pub(super) fn on_stream_opened(&self) {
         self.streams.set(self.streams.get() + 1);
         self.opening.set(self.opening.get() + 1);
     }
@@ -203,7 +209,7 @@ impl NativeConnection {
     }
 
     /// Waits until the number of streams without an opening message is below the limit.
-    pub(super) async fn room_to_open(&self) {
+    pub(super) async fn wait_for_stream_slot(&self) {
         loop {
             let opened = self.opened.notified();
             if self.opening.get() < MAX_OPENING {
@@ -214,7 +220,7 @@ impl NativeConnection {
     }
 
     /// Records the end of a stream.
-    pub(super) fn stream_ended(&self) {
+    pub(super) fn on_stream_closed(&self) {
         self.ended.set(self.ended.get() + 1);
     }
 
@@ -241,8 +247,8 @@ impl NativeConnection {
             client_id,
             ..
         } = heartbeat;
-        let is_known = |(id, of): &(String, Option<String>)| {
-            of.as_deref() == (*epoch >= 0).then_some(group.as_str()) && *id == *client_id
+        let is_known = |(id, known_group): &(String, Option<String>)| {
+            known_group.as_deref() == (*epoch >= 0).then_some(group.as_str()) && *id == *client_id
         };
         let mut member = self.member.borrow_mut();
         if !member.as_ref().is_some_and(is_known) {
@@ -255,8 +261,8 @@ impl NativeConnection {
     fn sample_activity(&self, now: Instant) {
         let stats = self.connection.stats();
         let frames = stats.frame_rx.stream + stats.frame_tx.stream;
-        if frames != self.moved.get().0 {
-            self.moved.set((frames, now));
+        if frames != self.activity.get().0 {
+            self.activity.set((frames, now));
         }
     }
 
@@ -294,7 +300,7 @@ impl NativeConnection {
                 broker: self.broker.map(|broker| broker.0),
                 since_ms: self.since.0,
                 age_seconds: seconds(self.started_at),
-                idle_seconds: seconds(self.moved.get().1),
+                idle_seconds: seconds(self.activity.get().1),
                 requests: self.streams.get(),
                 answered: self.ended.get(),
                 bytes_in: stats.udp_rx.bytes,

@@ -32,7 +32,7 @@ use millrace_shard::partition::Partition;
 use millrace_shard::shard::Shard;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
-use super::callers::Need;
+use super::callers::StreamPermission;
 use super::delivery::Delivery;
 use super::forward;
 use super::quotas::QuotaMeter;
@@ -72,14 +72,16 @@ const KINDS: [(StreamKind, ReadSource, Isolation); 4] = [
 
 /// Returns the read options for a kind of consume stream.
 fn reading(kind: StreamKind) -> ConsumeOptions {
-    let found = KINDS.into_iter().find(|(of, ..)| *of == kind);
+    let found = KINDS
+        .into_iter()
+        .find(|(entry_kind, ..)| *entry_kind == kind);
     let (_, source, isolation) = found.expect("the stream is a consume stream");
     ConsumeOptions { source, isolation }
 }
 
 /// Returns the permission that a consumer needs.
-pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
-    Need {
+pub(super) fn required_permission(open: &ConsumeOpen) -> StreamPermission<'static> {
+    StreamPermission {
         operation: Operation::Read,
         topic: open.log.topic,
         transactional_id: None,
@@ -90,7 +92,7 @@ pub(super) fn need(open: &ConsumeOpen) -> Need<'static> {
 pub(super) async fn serve(
     shard: Rc<Shard>,
     caller: Caller<'_>,
-    spending: QuotaMeter,
+    quota: QuotaMeter,
     open: ConsumeOpen,
     kind: StreamKind,
     mut incoming: Incoming,
@@ -106,28 +108,28 @@ pub(super) async fn serve(
     shard.metrics().raise(Gauge::ConsumeStreams, 1);
     let budget = incoming.budgets.unsent_frames.take();
     let delivery = budget.map(|budget| Delivery::new(&shard, budget, open.log));
-    let ending = serve_from(&shard, source, kind, delivery, &spending, &mut send);
-    let need = need(&open);
+    let ending = serve_from(&shard, source, kind, delivery, &quota, &mut send);
+    let permission = required_permission(&open);
     // Permissions are polled first, so that no record follows a revocation.
-    let ending = or(need.lost(&shard, &caller), ending).await;
-    shard.metrics().lower(Gauge::ConsumeStreams, 1);
+    let ending = or(permission.lost(&shard, &caller), ending).await;
+    shard.metrics().decrease(Gauge::ConsumeStreams, 1);
     match ending {
         AbortReason::Reset(code) => {
-            let gone = async {
+            let disconnected = async {
                 let _ = send.stopped().await;
             };
-            or(gone, sleep(DELIVERY)).await;
+            or(disconnected, sleep(DELIVERY)).await;
             reset(&mut send, code);
         }
         AbortReason::Drain => finish(&mut send).await,
-        AbortReason::Gone => {}
+        AbortReason::Disconnected => {}
     }
 }
 
 /// The source of a stream's frames.
 enum Source {
-    Here(Rc<Partition>, ConsumeOpened),
-    Elsewhere(forward::ConsumeLink, ConsumeOpened),
+    Local(Rc<Partition>, ConsumeOpened),
+    Forwarded(forward::ConsumeLink, ConsumeOpened),
 }
 
 async fn open_source(
@@ -140,11 +142,11 @@ async fn open_source(
         shard.metrics().count(Counter::StreamsOwned);
         let partition = reads.source.replica(shard, open.log).await?;
         let opened = resolve(&partition, open.from, reads, true).await?;
-        return Ok(Source::Here(partition, opened));
+        return Ok(Source::Local(partition, opened));
     }
     shard.metrics().count(Counter::StreamsForeign);
     let (link, opened) = forward::ConsumeLink::open(shard, open, reads).await?;
-    Ok(Source::Elsewhere(link, opened))
+    Ok(Source::Forwarded(link, opened))
 }
 
 async fn serve_from(
@@ -152,25 +154,25 @@ async fn serve_from(
     source: Source,
     kind: StreamKind,
     delivery: Option<Delivery>,
-    spending: &QuotaMeter,
+    quota: &QuotaMeter,
     send: &mut SendStream,
 ) -> AbortReason {
-    let (Source::Here(_, opened) | Source::Elsewhere(_, opened)) = &source;
+    let (Source::Local(_, opened) | Source::Forwarded(_, opened)) = &source;
     if let Err(ending) = send_message(send, kind, opened).await {
         return ending;
     }
     let work = async {
         match &source {
-            Source::Here(partition, opened) => {
-                let mut sink = QuicSink::new(send, spending, delivery);
+            Source::Local(partition, opened) => {
+                let mut sink = QuicSink::new(send, quota, delivery);
                 push(shard, partition, opened.start, reading(kind), &mut sink).await
             }
-            Source::Elsewhere(link, _) => {
+            Source::Forwarded(link, _) => {
                 let evicted = async {
                     link.evicted().await;
                     Err(AbortReason::Reset(ErrorCode::RequestTimedOut))
                 };
-                or(relay(link, spending, send), evicted).await
+                or(relay(link, quota, send), evicted).await
             }
         }
     };
@@ -183,22 +185,22 @@ async fn serve_from(
 /// Relays frames from the owning shard to the client.
 async fn relay(
     link: &forward::ConsumeLink,
-    spending: &QuotaMeter,
+    quota: &QuotaMeter,
     send: &mut SendStream,
 ) -> Result<(), AbortReason> {
     let mut stopped = Box::pin(send.stopped());
     loop {
-        let gone = async {
+        let disconnected = async {
             let _ = stopped.as_mut().await;
-            Err(AbortReason::Gone)
+            Err(AbortReason::Disconnected)
         };
         let next = async {
             let run = link.run().await;
-            spending.wait_for_quota().await;
+            quota.wait_for_quota().await;
             run.map_err(AbortReason::Reset)
         };
-        let run = or(next, gone).await?;
-        spending.spend(run.len());
+        let run = or(next, disconnected).await?;
+        quota.spend(run.len());
         send.write_chunk(run).await?;
     }
 }
@@ -263,7 +265,7 @@ pub(super) async fn push(
             let readable = async { cursor.readable().await.map_err(AbortReason::Reset) };
             let closed = async {
                 sink.closed().await;
-                Err(AbortReason::Gone)
+                Err(AbortReason::Disconnected)
             };
             let waited_since = or(readable, closed).await?;
             sink.ready().await?;
@@ -280,20 +282,20 @@ pub(super) async fn push(
 /// Hands pages to quinn by reference.
 struct QuicSink<'a> {
     send: &'a mut SendStream,
-    spending: &'a QuotaMeter,
+    quota: &'a QuotaMeter,
     delivery: Option<Delivery>,
     stopped: Pin<Box<dyn Future<Output = ()>>>,
 }
 
 impl<'a> QuicSink<'a> {
-    fn new(send: &'a mut SendStream, spending: &'a QuotaMeter, delivery: Option<Delivery>) -> Self {
+    fn new(send: &'a mut SendStream, quota: &'a QuotaMeter, delivery: Option<Delivery>) -> Self {
         let stopped = send.stopped();
         let stopped = Box::pin(async move {
             let _ = stopped.await;
         });
         Self {
             send,
-            spending,
+            quota,
             delivery,
             stopped,
         }
@@ -302,27 +304,25 @@ impl<'a> QuicSink<'a> {
 
 impl FrameSink for QuicSink<'_> {
     async fn ready(&mut self) -> Result<(), AbortReason> {
-        let Self {
-            spending, stopped, ..
-        } = self;
-        let paid = async {
-            spending.wait_for_quota().await;
+        let Self { quota, stopped, .. } = self;
+        let within_quota = async {
+            quota.wait_for_quota().await;
             Ok(())
         };
-        let gone = async {
+        let disconnected = async {
             stopped.as_mut().await;
-            Err(AbortReason::Gone)
+            Err(AbortReason::Disconnected)
         };
-        or(paid, gone).await
+        or(within_quota, disconnected).await
     }
 
     async fn send_next(&mut self, cursor: &mut Cursor<'_>) -> Result<(), AbortReason> {
         if let Some(delivery) = &mut self.delivery {
-            return delivery.send_next(cursor, self.send, self.spending).await;
+            return delivery.send_next(cursor, self.send, self.quota).await;
         }
         let runs = cursor.next(RUN_LEN).await.map_err(AbortReason::Reset)?;
         let mut chunks: Vec<Bytes> = runs.into_iter().map(|run| share(Frames(run))).collect();
-        self.spending.spend(chunks.iter().map(Bytes::len).sum());
+        self.quota.spend(chunks.iter().map(Bytes::len).sum());
         Ok(self.send.write_all_chunks(&mut chunks).await?)
     }
 

@@ -61,7 +61,7 @@ pub(super) async fn respond(
 ) {
     let encoded = async {
         let response = response?;
-        let encoding = offload(items(&response), move || {
+        let encoding = offload(item_count(&response), move || {
             encode(StreamKind::Control, &response)
         });
         let too_long =
@@ -80,12 +80,12 @@ pub(super) async fn respond(
     match send.write_chunk(bytes).await.map_err(AbortReason::from) {
         Ok(()) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => reset(&mut send, code),
-        Err(AbortReason::Gone | AbortReason::Drain) => {}
+        Err(AbortReason::Disconnected | AbortReason::Drain) => {}
     }
 }
 
 /// Counts the entries of a response that may be large.
-fn items(response: &Response) -> usize {
+fn item_count(response: &Response) -> usize {
     match response {
         Response::Metadata(metadata) => metadata.topics.iter().map(|it| it.leaders.len()).sum(),
         Response::Topic(topic) => topic.partitions.len(),
@@ -119,7 +119,7 @@ async fn handle_request(
     match request {
         Request::Metadata { topics } => {
             shard.suspicions_resolved().await;
-            let metadata = metadata::whole(shard, caller, topics.as_deref()).await;
+            let metadata = metadata::describe(shard, caller, topics.as_deref()).await;
             metadata.map(Response::Metadata)
         }
         Request::MetadataAfter { after } => Ok(Response::Metadata(
@@ -133,13 +133,13 @@ async fn handle_request(
         } => {
             let topic = NewTopic {
                 name,
-                placement: Placement::Counted {
+                placement: Placement::Automatic {
                     partitions,
                     replication: replication.map(usize::from),
                 },
                 settings: configs,
             };
-            let created = topics::create(shard, caller, topic, Intent::Make).await?;
+            let created = topics::create(shard, caller, topic, Intent::Apply).await?;
             Ok(Response::TopicCreated(created.id))
         }
         Request::DeleteTopic { name } => {
@@ -152,7 +152,7 @@ async fn handle_request(
             configs,
         } => alter_topic(shard, caller, name, partitions, configs).await,
         Request::DescribeTopic { name } => {
-            caller.may(Operation::DescribeConfigs, Resource::topic(&name))?;
+            caller.authorize(Operation::DescribeConfigs, Resource::topic(&name))?;
             let topic = topics::describe(shard, caller, &name)?;
             Ok(Response::Topic(topic_to_wire(shard, &topic)))
         }
@@ -164,14 +164,15 @@ async fn handle_request(
         }
         Request::InitProducerId => producer_id(shard, caller).await,
         Request::Metrics => {
-            caller.may(Operation::Describe, Resource::CLUSTER)?;
+            caller.authorize(Operation::Describe, Resource::CLUSTER)?;
             let text = observe::metrics(shard, Exposition::OpenMetrics).await;
             text.map(Response::Text)
         }
         Request::Group(request) => groups::respond(shard, caller, *request).await,
         Request::Observe { path } => {
-            let about = observe::problems_topic(&path).map_or(Resource::CLUSTER, Resource::topic);
-            caller.may(Operation::Describe, about)?;
+            let resource =
+                observe::problems_topic(&path).map_or(Resource::CLUSTER, Resource::topic);
+            caller.authorize(Operation::Describe, resource)?;
             observe(shard, caller, &path).await
         }
         Request::Cluster(requested) => cluster::respond(shard, caller, requested).await,
@@ -193,7 +194,9 @@ async fn handle_request(
         }
         Request::Logs(request) => {
             match *request {
-                LogRequest::Scrub { .. } => caller.may(Operation::Alter, Resource::CLUSTER)?,
+                LogRequest::Scrub { .. } => {
+                    caller.authorize(Operation::Alter, Resource::CLUSTER)?
+                }
                 _ if caller.broker().is_none() => return Err(super::peers::no_broker()),
                 LogRequest::Describe(_) | LogRequest::Read { .. } => {}
             }
@@ -252,14 +255,14 @@ async fn alter_topic(
     let is_known = topics::describe(shard, caller, &name).is_ok();
     if let Some(total) = partitions.filter(|_| changes_settings && is_known) {
         // Validate first, so that both changes are applied or neither.
-        topics::grow(shard, caller, &name, total, None, Intent::Rehearse).await?;
+        topics::add_partitions(shard, caller, &name, total, None, Intent::ValidateOnly).await?;
     }
     if changes_settings {
         let settings = settings::Resource::of(shard, Subject::Topic(name.clone()));
-        settings.change(caller, configs, Intent::Make).await?;
+        settings.change(caller, configs, Intent::Apply).await?;
     }
     if let Some(total) = partitions {
-        topics::grow(shard, caller, &name, total, None, Intent::Make).await?;
+        topics::add_partitions(shard, caller, &name, total, None, Intent::Apply).await?;
     }
     Ok(Response::Done)
 }
@@ -290,7 +293,7 @@ async fn delete_records(
     before: Option<Offset>,
 ) -> Result<Response, Rejection> {
     let deleted = records::delete_before(shard, caller, vec![Ok((log, before))]).await;
-    only(deleted).map(offset_to_wire)
+    single_result(deleted).map(offset_to_wire)
 }
 
 async fn list_offset(
@@ -322,11 +325,11 @@ async fn find_offset(
     position: Position,
 ) -> Result<Option<FoundOffset>, Rejection> {
     let query = vec![Ok((log, (position, None)))];
-    only(records::find_offsets(shard, caller, Isolation::Committed, query).await)
+    single_result(records::find_offsets(shard, caller, Isolation::Committed, query).await)
 }
 
 /// Returns the result of a single query.
-fn only<T>(mut responses: Vec<Result<T, Rejection>>) -> Result<T, Rejection> {
+fn single_result<T>(mut responses: Vec<Result<T, Rejection>>) -> Result<T, Rejection> {
     responses.pop().expect("there is one result per query")
 }
 
@@ -361,17 +364,15 @@ async fn observe(
         return overrides.await.map(Response::Text);
     }
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
-    let shown = ClusterQueries::new(shard).page(path, &may_describe).await;
-    shown
-        .map(|shown| Response::Text(shown.text))
-        .map_err(|unseen| {
-            let code = match &unseen {
-                PageError::Path(_) | PageError::Query(_) => ErrorCode::InvalidRequest,
-                PageError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
-                PageError::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
-                PageError::Peer(_) => ErrorCode::UnknownServerError,
-                PageError::Shard(rejection) => rejection.code,
-            };
-            Rejection::new(code, unseen.to_string())
-        })
+    let page = ClusterQueries::new(shard).page(path, &may_describe).await;
+    page.map(|page| Response::Text(page.text)).map_err(|error| {
+        let code = match &error {
+            PageError::Path(_) | PageError::Query(_) => ErrorCode::InvalidRequest,
+            PageError::Missing(_) => ErrorCode::UnknownTopicOrPartition,
+            PageError::Busy(_) => ErrorCode::ThrottlingQuotaExceeded,
+            PageError::Peer(_) => ErrorCode::UnknownServerError,
+            PageError::Shard(rejection) => rejection.code,
+        };
+        Rejection::new(code, error.to_string())
+    })
 }

@@ -54,7 +54,7 @@ pub(super) struct Delivery {
     /// The bytes to acquire for the next read.
     expected: usize,
     /// Grows on a slow link, where the same frames would otherwise be read many times.
-    hold: Duration,
+    hold_time: Duration,
     partial: Option<PartialFrame>,
 }
 
@@ -70,7 +70,7 @@ impl Delivery {
             budgets: [of_connection, shard.responses().clone()],
             checksum_seed: log.checksum_seed(),
             expected: RUN_LEN,
-            hold: MIN_HOLD,
+            hold_time: MIN_HOLD,
             partial: None,
         }
     }
@@ -80,7 +80,7 @@ impl Delivery {
         &mut self,
         cursor: &mut Cursor<'_>,
         send: &mut SendStream,
-        spending: &QuotaMeter,
+        quota: &QuotaMeter,
     ) -> Result<(), AbortReason> {
         let [of_connection, of_shard] = &self.budgets;
         let mut memory = [
@@ -93,11 +93,11 @@ impl Delivery {
         for permit in &mut memory {
             permit.resize(self.expected);
         }
-        let start = self.resume(&runs)?;
+        let start = self.resume_position(&runs)?;
         let end = self.write(&runs, start, send).await?;
-        spending.spend(end - start);
-        self.hold = match end < len && end - start < RUN_LEN / 2 {
-            true => MAX_HOLD.min(2 * self.hold),
+        quota.spend(end - start);
+        self.hold_time = match end < len && end - start < RUN_LEN / 2 {
+            true => MAX_HOLD.min(2 * self.hold_time),
             false => MIN_HOLD,
         };
         let Some((run, at)) = locate(&runs, end) else {
@@ -116,7 +116,7 @@ impl Delivery {
     }
 
     /// Returns the number of bytes at the start of `runs` that the client already has.
-    fn resume(&mut self, runs: &[Run]) -> Result<usize, AbortReason> {
+    fn resume_position(&mut self, runs: &[Run]) -> Result<usize, AbortReason> {
         match (self.partial.take(), runs.first()) {
             (None, _) => Ok(0),
             (Some(partial), Some(run)) if self.header(run, 0)? == partial.header => {
@@ -136,9 +136,9 @@ impl Delivery {
     ) -> Result<usize, AbortReason> {
         let started_at = millrace_runtime::now();
         let (mut remaining, mut at) = (runs, position);
-        while let [run, later @ ..] = remaining {
+        while let [run, later_runs @ ..] = remaining {
             if at >= run.range.len() {
-                (remaining, at) = (later, at - run.range.len());
+                (remaining, at) = (later_runs, at - run.range.len());
                 continue;
             }
             let rest = &run.as_bytes()[at..];
@@ -148,7 +148,7 @@ impl Delivery {
             };
             let len = chunk.len();
             let timeout = async {
-                sleep(self.hold).await;
+                sleep(self.hold_time).await;
                 Ok(())
             };
             // A cancelled write leaves the unwritten bytes in `chunk`.

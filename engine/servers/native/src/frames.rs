@@ -8,7 +8,7 @@ use millrace_model::{FRAME_HEADER_LEN, FrameError, FrameHeader};
 use millrace_wire::ChunkQueue;
 
 /// Splits a stream of chunks into frames.
-pub(crate) struct FrameCutter {
+pub(crate) struct FrameSplitter {
     chunks: ChunkQueue,
     /// The seed of the header checksums.
     seed: u32,
@@ -16,12 +16,12 @@ pub(crate) struct FrameCutter {
     to_skip: usize,
 }
 
-impl FrameCutter {
-    /// Creates a cutter for the log with this checksum seed. `rest` holds the bytes that followed
+impl FrameSplitter {
+    /// Creates a cutter for the log with this checksum seed. `buffered` holds the bytes that followed
     /// the stream's opening message.
-    pub(crate) fn new(rest: ChunkQueue, seed: u32) -> Self {
+    pub(crate) fn new(buffered: ChunkQueue, seed: u32) -> Self {
         Self {
-            chunks: rest,
+            chunks: buffered,
             seed,
             to_skip: 0,
         }
@@ -30,7 +30,7 @@ impl FrameCutter {
     /// Adds a received chunk.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         self.chunks.push(chunk);
-        self.throw_away();
+        self.discard_skipped();
     }
 
     /// Peeks at the header of the next frame. Returns `None` if more bytes are needed.
@@ -58,7 +58,7 @@ impl FrameCutter {
     /// Discards the next frame of `len` bytes as it arrives.
     pub(crate) fn skip(&mut self, len: usize) {
         self.to_skip += len;
-        self.throw_away();
+        self.discard_skipped();
     }
 
     /// Returns whether no part of the next frame has arrived.
@@ -66,7 +66,7 @@ impl FrameCutter {
         self.chunks.is_empty() && self.to_skip == 0
     }
 
-    fn throw_away(&mut self) {
+    fn discard_skipped(&mut self) {
         let len = self.to_skip.min(self.chunks.len());
         if self.chunks.take(len).is_some() {
             self.to_skip -= len;
@@ -105,7 +105,7 @@ mod tests {
     fn frames_are_parsed_from_chunks_of_any_size() {
         let bytes = [frame(100), frame(61), frame(1_000)].concat();
         for chunk_len in [1, 7, 64, 100, bytes.len()] {
-            let mut cutter = FrameCutter::new(ChunkQueue::default(), SEED);
+            let mut cutter = FrameSplitter::new(ChunkQueue::default(), SEED);
             let mut cut = Vec::new();
             for chunk in bytes.chunks(chunk_len) {
                 cutter.push(Bytes::copy_from_slice(chunk));
@@ -123,23 +123,23 @@ mod tests {
 
     #[test]
     fn a_skipped_frame_leaves_the_next_intact() {
-        let (skipped, kept) = (frame(500), frame(61));
-        let mut cutter = FrameCutter::new(ChunkQueue::default(), SEED);
+        let (skipped, next_frame) = (frame(500), frame(61));
+        let mut cutter = FrameSplitter::new(ChunkQueue::default(), SEED);
         cutter.push(Bytes::copy_from_slice(&skipped[..100]));
         let header = cutter.header().unwrap().unwrap();
         cutter.skip(header.len());
         assert!(cutter.header().unwrap().is_none());
         assert!(!cutter.is_between_frames());
-        cutter.push([&skipped[100..], &kept].concat().into());
+        cutter.push([&skipped[100..], &next_frame].concat().into());
         let header = cutter.header().unwrap().unwrap();
-        assert_eq!(cutter.take(header.len()).unwrap().concat(), kept);
+        assert_eq!(cutter.take(header.len()).unwrap().concat(), next_frame);
     }
 
     #[test]
     fn a_broken_header_is_an_error() {
         let mut bytes = frame(100);
         bytes[20] ^= 1;
-        let mut cutter = FrameCutter::new(ChunkQueue::default(), SEED);
+        let mut cutter = FrameSplitter::new(ChunkQueue::default(), SEED);
         cutter.push(bytes.into());
         assert!(cutter.header().is_err());
     }

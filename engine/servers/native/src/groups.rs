@@ -22,10 +22,10 @@ use millrace_wire::{
 
 /// Maximum bytes per page of a group listing. A group id has at most 32,767 bytes, so at least one
 /// group always fits.
-const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
+const MAX_PAGE_LEN: usize = MAX_MESSAGE_LEN / 2;
 
 /// The overhead of a listing entry: offset, length and padding for each of its four strings.
-const LINE_LEN: usize = 64;
+const ENTRY_OVERHEAD: usize = 64;
 
 /// Client ids are truncated to this many characters. The id is stored in the group's records, which
 /// allow 32,767 bytes, and is only informational.
@@ -42,7 +42,7 @@ pub(super) async fn respond(
         client_id: Some(&client_id),
         ..*caller
     };
-    let requested = ResponseScope::of(&request);
+    let requested = ResponseScope::from_request(&request);
     let transaction = transaction_of(&request);
     let response = match (request_from_wire(request), transaction) {
         (groups::Request::CommitInTransaction(commit), Some(transaction)) => {
@@ -51,7 +51,9 @@ pub(super) async fn respond(
         (request, _) => operations::groups::call(shard, &caller, request).await,
     };
     let response = match response {
-        groups::Response::Listed(all) => offload(all.len(), move || list(all, &requested)).await,
+        groups::Response::Listed(listed) => {
+            offload(listed.len(), move || list(listed, &requested)).await
+        }
         response => response_to_wire(shard, response, &requested)?,
     };
     Ok(Response::Group(Box::new(response)))
@@ -67,7 +69,7 @@ enum ResponseScope {
 }
 
 impl ResponseScope {
-    fn of(request: &GroupRequest) -> Self {
+    fn from_request(request: &GroupRequest) -> Self {
         match request {
             GroupRequest::Describe { group } => Self::Group(group.clone()),
             GroupRequest::ListAfter { after } => Self::After(after.clone()),
@@ -112,7 +114,7 @@ fn request_from_wire(request: GroupRequest) -> groups::Request {
             })
         }
         GroupRequest::FetchOffsets { group, partitions } => {
-            let by_topic = |of: TopicPartitions| (of.topic, of.partitions);
+            let by_topic = |entry: TopicPartitions| (entry.topic, entry.partitions);
             groups::Request::FetchOffsets(groups::FetchOffsets {
                 group,
                 member: None,
@@ -121,20 +123,23 @@ fn request_from_wire(request: GroupRequest) -> groups::Request {
                 // advancing their offsets, the old ones would make it reprocess that transaction's
                 // input.
                 require_stable: partitions.is_some(),
-                partitions: partitions.map(|all| all.into_iter().map(by_topic).collect()),
+                partitions: partitions.map(|topics| topics.into_iter().map(by_topic).collect()),
             })
         }
         GroupRequest::List | GroupRequest::ListAfter { .. } => groups::Request::List,
-        GroupRequest::Describe { group } => groups::Request::Describe { group, only: None },
+        GroupRequest::Describe { group } => groups::Request::Describe {
+            group,
+            required_type: None,
+        },
         GroupRequest::Delete { group } => groups::Request::Delete { group },
         GroupRequest::DeleteOffsets { group, partitions } => groups::Request::DeleteOffsets {
             group,
             partitions: partitions
                 .into_iter()
-                .flat_map(|of| {
-                    let topic = of.topic;
-                    let each = of.partitions.into_iter();
-                    each.map(move |partition| (topic.clone(), partition))
+                .flat_map(|entry| {
+                    let topic = entry.topic;
+                    let indexes = entry.partitions.into_iter();
+                    indexes.map(move |partition| (topic.clone(), partition))
                 })
                 .collect(),
         },
@@ -206,7 +211,7 @@ fn response_to_wire(
         groups::Response::Failed(failure) => {
             let message = failure
                 .message
-                .unwrap_or_else(|| reason(failure.code).into());
+                .unwrap_or_else(|| default_message(failure.code).into());
             Err(Rejection::new(failure.code, message))
         }
         groups::Response::Done => Ok(GroupResponse::Done),
@@ -218,7 +223,12 @@ fn response_to_wire(
         } => Ok(GroupResponse::Heartbeat(GroupAssignment {
             epoch: member_epoch,
             heartbeat_interval_ms,
-            partitions: assignment.map(|all| all.into_iter().map(|of| named(shard, of)).collect()),
+            partitions: assignment.map(|topics| {
+                topics
+                    .into_iter()
+                    .map(|owned| with_topic_name(shard, owned))
+                    .collect()
+            }),
         })),
         groups::Response::Committed(codes) => Ok(GroupResponse::Committed(numbers(codes))),
         groups::Response::OffsetsDeleted(codes) => {
@@ -262,7 +272,7 @@ fn response_to_wire(
 }
 
 /// Returns the default message for an error code.
-fn reason(code: ErrorCode) -> &'static str {
+fn default_message(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::GroupIdNotFound => "there is no such group",
         ErrorCode::NonEmptyGroup => "the group has members",
@@ -277,13 +287,13 @@ fn reason(code: ErrorCode) -> &'static str {
 }
 
 /// Adds the topic name, which is empty if this shard does not know the topic yet.
-fn named(shard: &Shard, of: groups::OwnedPartitions) -> AssignedPartitions {
+fn with_topic_name(shard: &Shard, owned: groups::OwnedPartitions) -> AssignedPartitions {
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic(of.topic);
+    let topic = cluster.topic(owned.topic);
     AssignedPartitions {
-        id: of.topic,
+        id: owned.topic,
         topic: topic.map_or_else(String::new, |topic| topic.name.to_string()),
-        partitions: of.partitions,
+        partitions: owned.partitions,
     }
 }
 
@@ -310,7 +320,7 @@ fn list(groups: Vec<groups::ListedGroup>, requested: &ResponseScope) -> GroupRes
     let mut listed: Vec<_> = groups.into_iter().map(listed_to_wire).collect();
     listed.sort_by(|a, b| a.group.cmp(&b.group));
     match requested {
-        ResponseScope::After(after) => part_of(listed, after),
+        ResponseScope::After(after) => page_after(listed, after),
         _ => GroupResponse::Listed(listed),
     }
 }
@@ -325,14 +335,14 @@ fn listed_to_wire(group: groups::ListedGroup) -> ListedGroup {
 }
 
 /// Returns the groups with ids after `after`, as many as fit in a message.
-fn part_of(listed: Vec<ListedGroup>, after: &str) -> GroupResponse {
+fn page_after(listed: Vec<ListedGroup>, after: &str) -> GroupResponse {
     // The empty string is a valid group id and sorts first.
     let is_after = |group: &ListedGroup| after.is_empty() || group.group.as_str() > after;
-    let mut room = PART_LEN;
+    let mut remaining_bytes = MAX_PAGE_LEN;
     let mut rest = listed.into_iter().filter(is_after).peekable();
     let mut groups = Vec::new();
-    while let Some(group) = rest.next_if(|group| len_of(group) <= room) {
-        room -= len_of(&group);
+    while let Some(group) = rest.next_if(|group| len_of(group) <= remaining_bytes) {
+        remaining_bytes -= len_of(&group);
         groups.push(group);
     }
     let is_last = rest.peek().is_none();
@@ -341,13 +351,13 @@ fn part_of(listed: Vec<ListedGroup>, after: &str) -> GroupResponse {
 
 /// Returns an upper bound on the encoded size of a listing entry.
 fn len_of(group: &ListedGroup) -> usize {
-    let words = [
+    let strings = [
         &group.group,
         &group.group_type,
         &group.protocol_type,
         &group.state,
     ];
-    LINE_LEN + words.map(String::len).iter().sum::<usize>()
+    ENTRY_OVERHEAD + strings.map(String::len).iter().sum::<usize>()
 }
 
 fn group_to_wire(group: groups::DescribedGroup) -> DescribedGroup {
@@ -405,7 +415,7 @@ mod tests {
     use super::*;
     use millrace_wire::StreamKind;
 
-    fn line(group: String) -> ListedGroup {
+    fn entry(group: String) -> ListedGroup {
         ListedGroup {
             group,
             group_type: "classic".to_owned(),
@@ -421,11 +431,11 @@ mod tests {
             0 => format!("{at:05}"),
             _ => format!("{at:05}{long}"),
         };
-        let all: Vec<_> = (0..600).map(|at| line(name(at))).collect();
+        let all: Vec<_> = (0..600).map(|at| entry(name(at))).collect();
         let (mut seen, mut parts) = (Vec::new(), 0);
         loop {
             let after = seen.last().map_or("", |last: &ListedGroup| &last.group);
-            let part = part_of(all.clone(), after);
+            let part = page_after(all.clone(), after);
             let message = Response::Group(Box::new(part.clone()));
             let message = millrace_wire::encode(StreamKind::Control, &message).unwrap();
             assert!(message.len() <= MAX_MESSAGE_LEN, "{}", message.len());
@@ -444,8 +454,8 @@ mod tests {
 
     #[test]
     fn an_empty_list_is_complete() {
-        for (all, after) in [(Vec::new(), ""), (vec![line("a".to_owned())], "a")] {
-            let part = part_of(all, after);
+        for (groups, after) in [(Vec::new(), ""), (vec![entry("a".to_owned())], "a")] {
+            let part = page_after(groups, after);
             let is_last = true;
             assert_eq!(
                 part,

@@ -49,7 +49,7 @@ use millrace_wire::{
 };
 
 use allowance::StreamLimit;
-use callers::{CallerState, Need};
+use callers::{CallerState, StreamPermission};
 use connections::NativeConnection;
 use quotas::{Direction, QuotaMeter};
 use stream::{AbortReason, ConnectionBudgets, Incoming, Opening, OpeningError, reject, reset};
@@ -82,11 +82,11 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
     let mut allowance = StreamLimit::new();
     let proven = shard
         .peers()
-        .and_then(|peers| peers.proven_broker(&connection));
+        .and_then(|peers| peers.authenticated_broker(&connection));
     if proven.is_some() {
         windows::widen_for_peer(&connection);
     }
-    let known = shard
+    let state = shard
         .service::<NativeConnections>()
         .add(&connection, proven);
     while let Ok((send, recv)) = connection.accept_bi().await {
@@ -98,20 +98,20 @@ async fn serve_connection(shard: Rc<Shard>, connection: Connection) {
             reject_early(send, recv, ErrorCode::ThrottlingQuotaExceeded);
             continue;
         }
-        if callers::is_unauthenticated(&shard, &known) {
-            known.room_to_open().await;
+        if callers::is_unauthenticated(&shard, &state) {
+            state.wait_for_stream_slot().await;
         }
-        let counted = allowance.opened(&connection);
-        known.stream_began();
-        let known = Rc::clone(&known);
+        let stream_guard = allowance.opened(&connection);
+        state.on_stream_opened();
+        let state = Rc::clone(&state);
         let (serving_shard, budgets) = (Rc::clone(&shard), budgets.clone());
         shard.spawn_session(async move {
-            let _counted = counted;
-            serve_stream(serving_shard, &known, send, recv, budgets).await;
-            known.stream_ended();
+            let _stream_guard = stream_guard;
+            serve_stream(serving_shard, &state, send, recv, budgets).await;
+            state.on_stream_closed();
         });
     }
-    shard.metrics().lower(Gauge::Connections, 1);
+    shard.metrics().decrease(Gauge::Connections, 1);
 }
 
 fn reject_early(mut send: SendStream, mut recv: RecvStream, code: ErrorCode) {
@@ -133,7 +133,7 @@ async fn serve_stream(
 ) {
     let mut incoming = Incoming::new(&shard, known.connection(), recv, budgets);
     let is_unauthenticated = callers::is_unauthenticated(&shard, known);
-    let late = async {
+    let timeout = async {
         match is_unauthenticated {
             true => sleep(UNAUTHENTICATED_TIMEOUT).await,
             false => pending().await,
@@ -142,13 +142,13 @@ async fn serve_stream(
             ErrorCode::RequestTimedOut,
         )))
     };
-    let opened = or(open(&mut incoming, is_unauthenticated), late).await;
+    let opened = or(open(&mut incoming, is_unauthenticated), timeout).await;
     known.stream_opened();
     let opened = match opened {
         Ok(opened) => opened,
         Err(error) => return fail(error, &mut incoming, &mut send).await,
     };
-    if opened.needs_the_cluster()
+    if opened.needs_current_metadata()
         && let Err(rejection) = match known.broker() {
             Some(_) => shard.check_joined(),
             None => callers::check_secured(&shard).await,
@@ -161,14 +161,14 @@ async fn serve_stream(
     let state = CallerState::of(&shard, known);
     let caller = state.caller();
     if let Err(rejection) = shard.check_joined()
-        && opened.alters_the_cluster()
-        && callers::may_be_bound(&shard, &caller)
+        && opened.alters_cluster()
+        && callers::may_be_restricted(&shard, &caller)
     {
         incoming.stop(rejection.code);
         return reject(&mut send, rejection).await;
     }
-    if let Some(need) = opened.need()
-        && let Err(rejection) = need.check(&shard, &caller)
+    if let Some(permission) = opened.required_permission()
+        && let Err(rejection) = permission.check(&shard, &caller)
     {
         incoming.stop(rejection.code);
         return reject(&mut send, rejection).await;
@@ -193,41 +193,42 @@ async fn serve_stream(
             };
             named(Work::Control, Box::pin(responding)).await;
         }
-        Opened::Produce((open, rest)) => {
+        Opened::Produce((open, buffered)) => {
             let activity = Work::Produce.on(open.log());
-            let spending = QuotaMeter::of(&shard, known, &caller, Direction::In);
-            let serving = produce::serve(shard, caller, spending, open, incoming, send, rest);
+            let quota = QuotaMeter::of(&shard, known, &caller, Direction::In);
+            let serving = produce::serve(shard, caller, quota, open, incoming, send, buffered);
             named(activity, Box::pin(serving)).await;
         }
         Opened::Consume((open, _), kind) => {
             let activity = Work::Consume.on(open.log);
-            let spending = QuotaMeter::of(&shard, known, &caller, Direction::Out);
-            let serving = consume::serve(shard, caller, spending, open, kind, incoming, send);
+            let quota = QuotaMeter::of(&shard, known, &caller, Direction::Out);
+            let serving = consume::serve(shard, caller, quota, open, kind, incoming, send);
             named(activity, Box::pin(serving)).await;
         }
-        Opened::Queue((open, rest)) => {
-            let serving = share_session::serve(shard, known, open, incoming, send, rest);
+        Opened::Queue((open, buffered)) => {
+            let serving = share_session::serve(shard, known, open, incoming, send, buffered);
             named(Work::Consume, Box::pin(serving)).await;
         }
-        Opened::Quorum((open, rest)) => {
+        Opened::Quorum((open, buffered)) => {
             match peers::admit(&shard, caller.broker(), open.cluster, open.broker) {
                 Ok(()) => {
-                    let serving = peers::serve_quorum(shard, open, incoming, send, rest);
+                    let serving = peers::serve_quorum(shard, open, incoming, send, buffered);
                     named(Work::Peers, Box::pin(serving)).await;
                 }
                 Err(rejection) => peers::reject_early(&mut incoming, &mut send, rejection).await,
             }
         }
-        Opened::ReplicaRoute((route, rest)) => {
-            let serving = replication::serve_routed(shard, known, route, incoming, send, rest);
+        Opened::ReplicaRoute((route, buffered)) => {
+            let serving = replication::serve_routed(shard, known, route, incoming, send, buffered);
             named(Work::Peers, Box::pin(serving)).await;
         }
-        Opened::Replicate((open, rest)) => {
+        Opened::Replicate((open, buffered)) => {
             match peers::admit(&shard, caller.broker(), open.cluster, open.broker) {
                 Ok(()) => {
                     let loss = packet_loss::LossReports::default();
                     let recv = loss.measure(incoming.stream, known.connection(), open.broker);
-                    let serving = replication::serve(shard, open, loss.deliver(recv), send, rest);
+                    let serving =
+                        replication::serve(shard, open, loss.deliver(recv), send, buffered);
                     named(Work::Peers, Box::pin(serving)).await;
                 }
                 Err(rejection) => peers::reject_early(&mut incoming, &mut send, rejection).await,
@@ -244,7 +245,7 @@ const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a stream's opening message.
 async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opened, OpeningError> {
-    let (opening, preface) = Opening::begin(incoming).await?;
+    let (opening, preface) = Opening::read_preface(incoming).await?;
     if is_unauthenticated && preface.message_len > MAX_UNAUTHENTICATED_MESSAGE {
         let message = "unauthenticated clients may send only short messages";
         let rejection = Rejection::new(ErrorCode::ClusterAuthorizationFailed, message);
@@ -254,13 +255,13 @@ async fn open(incoming: &mut Incoming, is_unauthenticated: bool) -> Result<Opene
         StreamKind::Control => Opened::Control(opening.message(incoming).await?),
         StreamKind::InterBroker => Opened::InterBroker(opening.message(incoming).await?),
         StreamKind::Produce => {
-            let (open, rest) = opening.message::<ProduceOpen>(incoming).await?;
-            Opened::Produce((open.into(), rest))
+            let (open, buffered) = opening.message::<ProduceOpen>(incoming).await?;
+            Opened::Produce((open.into(), buffered))
         }
         StreamKind::ProduceInTransaction => {
             let opened = opening.message::<TransactionalProduceOpen>(incoming);
-            let (open, rest) = opened.await?;
-            Opened::Produce((open.into(), rest))
+            let (open, buffered) = opened.await?;
+            Opened::Produce((open.into(), buffered))
         }
         StreamKind::Consume
         | StreamKind::ConsumeReplica
@@ -289,10 +290,10 @@ enum Opened {
 
 impl Opened {
     /// Returns the permission that a produce or consume stream needs.
-    fn need(&self) -> Option<Need<'_>> {
+    fn required_permission(&self) -> Option<StreamPermission<'_>> {
         match self {
-            Self::Produce((requested, _)) => Some(requested.need()),
-            Self::Consume((open, _), _) => Some(consume::need(open)),
+            Self::Produce((requested, _)) => Some(requested.required_permission()),
+            Self::Consume((open, _), _) => Some(consume::required_permission(open)),
             Self::Control(_)
             | Self::InterBroker(_)
             | Self::Queue(_)
@@ -302,15 +303,15 @@ impl Opened {
         }
     }
 
-    fn alters_the_cluster(&self) -> bool {
+    fn alters_cluster(&self) -> bool {
         let Self::Control((request, _)) = self else {
             return false;
         };
-        NativeApi::of(request) == NativeApi::AlterCluster
+        NativeApi::for_request(request) == NativeApi::AlterCluster
     }
 
     /// Returns whether the response needs an up-to-date metadata image.
-    fn needs_the_cluster(&self) -> bool {
+    fn needs_current_metadata(&self) -> bool {
         match self {
             Self::Control((request, _)) => match request {
                 Request::Cluster(_)
@@ -340,7 +341,7 @@ async fn fail(error: OpeningError, incoming: &mut Incoming, send: &mut SendStrea
             incoming.stop(code);
             reset(send, code);
         }
-        OpeningError::Ended(AbortReason::Gone | AbortReason::Drain) => {}
+        OpeningError::Ended(AbortReason::Disconnected | AbortReason::Drain) => {}
         OpeningError::Malformed(error) => {
             incoming.stop(error.code());
             reject(send, malformed(&error)).await;

@@ -28,13 +28,13 @@ pub(super) struct Login(RefCell<State>);
 enum State {
     /// No login has been attempted.
     #[default]
-    Silent,
+    Initial,
     /// The challenge with the salt has been sent.
     Challenged(Box<BoundLogin>),
-    Done {
+    Authenticated {
         user: Principal,
         source: UserSource,
-        ends: Option<Instant>,
+        expires_at: Option<Instant>,
     },
     /// The login failed. Each connection has only one attempt.
     Rejected,
@@ -60,7 +60,7 @@ impl Login {
     /// Returns the authenticated user.
     pub(super) fn user(&self) -> Option<Principal> {
         match &*self.0.borrow() {
-            State::Done { user, .. } => Some(user.clone()),
+            State::Authenticated { user, .. } => Some(user.clone()),
             _ => None,
         }
     }
@@ -68,16 +68,16 @@ impl Login {
     /// Returns whether the user's credentials have been removed.
     pub(super) fn is_revoked(&self, shard: &Shard) -> bool {
         let state = self.0.borrow();
-        let State::Done { user, source, .. } = &*state else {
+        let State::Authenticated { user, source, .. } = &*state else {
             return false;
         };
         !source.has(shard, user.name())
     }
 
     /// Returns when the login expires.
-    fn ends(&self) -> Option<Instant> {
+    fn expires_at(&self) -> Option<Instant> {
         match &*self.0.borrow() {
-            State::Done { ends, .. } => *ends,
+            State::Authenticated { expires_at, .. } => *expires_at,
             _ => None,
         }
     }
@@ -98,12 +98,14 @@ impl Login {
             super::callers::check_secured(shard).await?;
             let setup = shard.access().setup();
             if !setup.has_users && !setup.has_jaas_users && !shard.access().requires_logins() {
-                return Err(out_of_turn("this broker does not require authentication"));
+                return Err(unexpected_message(
+                    "this broker does not require authentication",
+                ));
             }
         }
         let before = self.0.replace(State::Rejected);
         let (claimed, mechanism, result) = match before {
-            State::Silent => {
+            State::Initial => {
                 let result = self.begin(shard, connection, message)?;
                 (None, "SCRAM", result)
             }
@@ -114,7 +116,7 @@ impl Login {
             }
             before => {
                 self.0.replace(before);
-                return Err(out_of_turn(
+                return Err(unexpected_message(
                     "this connection has already attempted authentication",
                 ));
             }
@@ -129,7 +131,7 @@ impl Login {
             Ok(response) => {
                 if self.user().is_some() {
                     shard.audit().logged_in(attempt);
-                    self.watch_end(shard, connection);
+                    self.close_on_expiry(shard, connection);
                 }
                 Ok(Response::Login(Box::new(response)))
             }
@@ -150,7 +152,7 @@ impl Login {
     ) -> Result<Result<LoginAnswer, LoginFailure>, Rejection> {
         let mut key = [0; LOGIN_KEY_LEN];
         let exported = connection.export_keying_material(&mut key, LOGIN_KEY_LABEL, b"");
-        exported.map_err(|_| out_of_turn("this connection has no TLS"))?;
+        exported.map_err(|_| unexpected_message("this connection has no TLS"))?;
         let result = shard.service::<Logins>().begin_bound(shard, message, &key);
         let result = result.map_err(|error| unverifiable(&error))?;
         Ok(result.map(|login| {
@@ -175,10 +177,10 @@ impl Login {
             Err(NoLogin::Unverified(error)) => return Err(unverifiable(&error)),
         };
         let lifetime = logins::lifetime(&shard.config());
-        self.0.replace(State::Done {
+        self.0.replace(State::Authenticated {
             user: Principal::user(&user.name),
             source,
-            ends: lifetime.map(|lifetime| millrace_runtime::now() + lifetime),
+            expires_at: lifetime.map(|lifetime| millrace_runtime::now() + lifetime),
         });
         Ok(Ok(LoginAnswer {
             mechanism: login.mechanism().number(),
@@ -187,21 +189,21 @@ impl Login {
     }
 
     /// Closes the connection when the login expires.
-    fn watch_end(&self, shard: &Shard, connection: &Connection) {
-        let Some(ends) = self.ends() else {
+    fn close_on_expiry(&self, shard: &Shard, connection: &Connection) {
+        let Some(expires_at) = self.expires_at() else {
             return;
         };
         let connection = connection.clone();
         shard.spawn(async move {
-            let left = ends.saturating_duration_since(millrace_runtime::now());
-            let over = async {
-                sleep(left).await;
+            let remaining = expires_at.saturating_duration_since(millrace_runtime::now());
+            let expiry = async {
+                sleep(remaining).await;
                 close(&connection, b"the authenticated session has expired");
             };
             let closed = async {
                 connection.closed().await;
             };
-            futures_lite::future::or(over, closed).await;
+            futures_lite::future::or(expiry, closed).await;
         });
     }
 }
@@ -237,6 +239,6 @@ pub(super) fn close(connection: &Connection, reason: &[u8]) {
     connection.close(code, reason);
 }
 
-fn out_of_turn(message: &str) -> Rejection {
+fn unexpected_message(message: &str) -> Rejection {
     Rejection::new(ErrorCode::IllegalSaslState, message)
 }

@@ -21,7 +21,7 @@ const PARTITION_LEN: usize = 12;
 ///
 /// # Errors
 /// `MESSAGE_TOO_LARGE` if it does not fit in one message.
-pub(super) async fn whole(
+pub(super) async fn describe(
     shard: &Shard,
     caller: &Caller<'_>,
     names: Option<&[String]>,
@@ -35,8 +35,8 @@ pub(super) async fn whole(
     let (topics, len) = match names {
         None => gather(shard, is_visible, cluster.topics(), MAX_MESSAGE_LEN).await,
         Some(names) => {
-            let named = names.iter().filter_map(|name| cluster.topic_named(name));
-            gather(shard, is_visible, named, MAX_MESSAGE_LEN).await
+            let requested = names.iter().filter_map(|name| cluster.topic_by_name(name));
+            gather(shard, is_visible, requested, MAX_MESSAGE_LEN).await
         }
     };
     if len > MAX_MESSAGE_LEN {
@@ -68,11 +68,11 @@ async fn gather(
     topics: impl Iterator<Item = &ClusterTopic>,
     max_len: usize,
 ) -> (Vec<Topic>, usize) {
-    let (mut gathered, mut len, mut pace) = (Vec::new(), 0, shard.pace());
+    let (mut collected, mut len, mut pace) = (Vec::new(), 0, shard.pace());
     for topic in topics {
         if is_visible(&topic.name) {
             len += TOPIC_LEN + topic.name.len() + PARTITION_LEN * topic.partitions.len();
-            gathered.push(Topic {
+            collected.push(Topic {
                 name: topic.name.to_string(),
                 id: topic.id,
                 leaders: topic
@@ -88,7 +88,7 @@ async fn gather(
         }
         pace.steps(topic.partitions.len()).await;
     }
-    (gathered, len)
+    (collected, len)
 }
 
 fn with_topics(

@@ -30,8 +30,8 @@ pub(super) fn admit(
     cluster: ClusterId,
     broker: BrokerId,
 ) -> Result<(), Rejection> {
-    let ours = shard.peers().map(|peers| peers.cluster());
-    if proven.is_some() && ours.is_some_and(|ours| ours != cluster) {
+    let local_cluster = shard.peers().map(|peers| peers.cluster());
+    if proven.is_some() && local_cluster.is_some_and(|local_cluster| local_cluster != cluster) {
         let message = format!("this broker does not belong to cluster {cluster}");
         return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
     }
@@ -75,11 +75,11 @@ pub(super) async fn serve_quorum(
     open: QuorumOpen,
     mut incoming: Incoming,
     mut send: SendStream,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) {
     let from = open.broker;
     let claim = open.founding.as_ref().map(FoundingClaim::from_bytes);
-    let receiving = receive(shard.controller(), from, claim, &mut incoming, rest);
+    let receiving = receive(shard.controller(), from, claim, &mut incoming, buffered);
     match until_drain(&shard, receiving).await {
         Ok(()) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => {
@@ -89,7 +89,7 @@ pub(super) async fn serve_quorum(
         }
         // The peer sends the remaining messages after this broker restarts.
         Err(AbortReason::Drain) => incoming.stop(ErrorCode::NotLeaderOrFollower),
-        Err(AbortReason::Gone) => {}
+        Err(AbortReason::Disconnected) => {}
     }
 }
 
@@ -98,9 +98,9 @@ async fn receive(
     from: BrokerId,
     claim: Option<FoundingClaim>,
     incoming: &mut Incoming,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) -> Result<(), AbortReason> {
-    let mut reader = QuorumReader::new(rest);
+    let mut reader = QuorumReader::new(buffered);
     loop {
         loop {
             match reader.next_message() {
@@ -135,7 +135,7 @@ pub(super) async fn serve_request(
     match send_message(&mut send, StreamKind::Control, &response).await {
         Ok(()) => finish(&mut send).await,
         Err(AbortReason::Reset(code)) => reset(&mut send, code),
-        Err(AbortReason::Gone | AbortReason::Drain) => {}
+        Err(AbortReason::Disconnected | AbortReason::Drain) => {}
     }
 }
 

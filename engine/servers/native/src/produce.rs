@@ -44,9 +44,9 @@ use millrace_wire::{
     AckBatch, Acks, ChunkQueue, ProduceOpen, ProduceOpened, StreamKind, TransactionalProduceOpen,
 };
 
-use super::callers::Need;
+use super::callers::StreamPermission;
 use super::forward;
-use super::frames::FrameCutter;
+use super::frames::FrameSplitter;
 use super::quotas::QuotaMeter;
 use super::stream::{AbortReason, Incoming, finish, reject, reset, send_message, until_drain};
 
@@ -91,9 +91,9 @@ impl StreamRequest {
     }
 
     /// Returns the permission that the client needs.
-    pub(super) fn need(&self) -> Need<'_> {
+    pub(super) fn required_permission(&self) -> StreamPermission<'_> {
         let transaction = self.transaction.as_ref();
-        Need {
+        StreamPermission {
             operation: Operation::Write,
             topic: self.open.log.topic,
             transactional_id: transaction.map(|transaction| &*transaction.id),
@@ -111,20 +111,20 @@ impl StreamRequest {
 /// The destination of a stream's frames.
 pub(super) enum Destination {
     /// This shard owns the partition.
-    Here(Rc<Partition>),
+    Local(Rc<Partition>),
     /// Another shard owns the partition.
-    Elsewhere(forward::ProduceLink),
+    Forwarded(forward::ProduceLink),
 }
 
 /// A completely received frame.
-pub(super) struct WholeFrame {
+pub(super) struct ReceivedFrame {
     pub(super) chunks: Vec<Bytes>,
     pub(super) memory: Permit,
     pub(super) reception: Reception,
     pub(super) received_at: Instant,
 }
 
-impl WholeFrame {
+impl ReceivedFrame {
     fn len(&self) -> usize {
         self.chunks.iter().map(Bytes::len).sum()
     }
@@ -134,11 +134,11 @@ impl WholeFrame {
 pub(super) async fn serve(
     shard: Rc<Shard>,
     caller: Caller<'_>,
-    spending: QuotaMeter,
+    quota: QuotaMeter,
     requested: StreamRequest,
     mut incoming: Incoming,
     mut send: SendStream,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) {
     let (destination, opened) = match open_destination(&shard, &caller, &requested).await {
         Ok(destination) => destination,
@@ -161,15 +161,15 @@ pub(super) async fn serve(
         log: open.log,
         acks: replicas(open.acks),
         transaction: transaction.as_ref(),
-        authorization: (&caller, requested.need()),
+        authorization: (&caller, requested.required_permission()),
         stream: &stream,
         destination: &destination,
-        cutter: FrameCutter::new(rest, open.log.checksum_seed()),
+        splitter: FrameSplitter::new(buffered, open.log.checksum_seed()),
         max_batch_len: opened.max_message_bytes,
         may_reset: open.acks != Acks::None,
         time_slice: TimeSlice::default(),
         client: ValidationSampler::default(),
-        spending,
+        quota,
         incoming: &mut incoming,
     };
     let acker = Acker {
@@ -183,7 +183,7 @@ pub(super) async fn serve(
         send: &mut send,
     };
     zip(reader.run(), acker.run()).await;
-    shard.metrics().lower(Gauge::ProduceStreams, 1);
+    shard.metrics().decrease(Gauge::ProduceStreams, 1);
 }
 
 async fn open_destination(
@@ -192,23 +192,23 @@ async fn open_destination(
     requested: &StreamRequest,
 ) -> Result<(Destination, ProduceOpened), Rejection> {
     let ProduceOpen { log, acks } = requested.open;
-    let takes = records::admit_producer(shard, caller, log)?;
-    let max_message_bytes = u32::try_from(takes.longest_batch).expect("a frame is below 4 GiB");
-    let (log, here) = (takes.log, shard.owns(log));
+    let admission = records::admit_producer(shard, caller, log)?;
+    let max_message_bytes = u32::try_from(admission.max_batch_len).expect("a frame is below 4 GiB");
+    let (log, is_local) = (admission.log, shard.owns(log));
     let opened = ProduceOpened {
         max_message_bytes,
-        on_owning_shard: here,
+        on_owning_shard: is_local,
     };
-    if here {
+    if is_local {
         shard.metrics().count(Counter::StreamsOwned);
         let partition = shard.partition(log).await?;
-        partition.check_leads()?;
-        return Ok((Destination::Here(partition), opened));
+        partition.check_leader()?;
+        return Ok((Destination::Local(partition), opened));
     }
     shard.metrics().count(Counter::StreamsForeign);
     let transaction = requested.transaction.clone();
     let link = forward::ProduceLink::open(shard, log, replicas(acks), transaction).await?;
-    Ok((Destination::Elsewhere(link), opened))
+    Ok((Destination::Forwarded(link), opened))
 }
 
 /// Returns the replicas that must have a batch before it is acknowledged. `Acks::None` is treated
@@ -245,17 +245,17 @@ struct Reader<'a> {
     acks: partition::Acks,
     transaction: Option<&'a InTransaction>,
     /// The caller and the permission that it needs.
-    authorization: (&'a Caller<'a>, Need<'a>),
+    authorization: (&'a Caller<'a>, StreamPermission<'a>),
     stream: &'a Stream,
     destination: &'a Destination,
-    cutter: FrameCutter,
+    splitter: FrameSplitter,
     max_batch_len: u32,
     /// Whether the stream may be reset under memory pressure: the client then resends all
     /// unacknowledged frames, and none of them would be stored twice.
     may_reset: bool,
     time_slice: TimeSlice,
     client: ValidationSampler,
-    spending: QuotaMeter,
+    quota: QuotaMeter,
     incoming: &'a mut Incoming,
 }
 
@@ -266,8 +266,8 @@ impl Reader<'_> {
             let stream = self.stream;
             let acker_ended = async { Err(stream.acker_ended.wait().await) };
             let ended = ended(self.destination);
-            let (caller, need) = self.authorization;
-            let rejected = async { Err(need.lost(&shard, caller).await) };
+            let (caller, permission) = self.authorization;
+            let rejected = async { Err(permission.lost(&shard, caller).await) };
             let ended = or(ended, rejected);
             until_drain(&shard, or(acker_ended, or(ended, self.frames()))).await
         };
@@ -282,49 +282,49 @@ impl Reader<'_> {
     async fn frames(&mut self) -> Result<(), AbortReason> {
         loop {
             self.stream.lane.room().await;
-            self.spending.wait_for_quota().await;
+            self.quota.wait_for_quota().await;
             let Some(header) = self.header().await? else {
                 return Ok(());
             };
-            self.spending.spend(header.len());
-            let seen = millrace_runtime::now();
+            self.quota.spend(header.len());
+            let header_at = millrace_runtime::now();
             // Time spent waiting for memory does not count as a client stall.
             self.incoming.watch.done();
-            let waiting = super::windows::room_to_wait(self.shard);
+            let waiting = super::windows::reserve_window(self.shard);
             if waiting.is_none() && self.may_reset {
                 // End the stream: if only this frame were rejected, later ones would overtake it.
                 return Err(AbortReason::Reset(ErrorCode::ThrottlingQuotaExceeded));
             }
-            let turn = self.turn(header.len()).await;
+            let partial_permit = self.partial_frame_permit(header.len()).await;
             let memory = self.memory_for(&header).await;
             drop(waiting);
             match memory {
-                Ok(memory) => self.frame(&header, memory, seen).await?,
+                Ok(memory) => self.frame(&header, memory, header_at).await?,
                 Err(code @ ErrorCode::ThrottlingQuotaExceeded) if self.may_reset => {
                     return Err(AbortReason::Reset(code));
                 }
                 Err(code) => self.reject(&header, code),
             }
-            drop(turn);
+            drop(partial_permit);
         }
     }
 
     /// Reads the header of the next frame, or returns `None` at the end of the stream.
     async fn header(&mut self) -> Result<Option<FrameHeader>, AbortReason> {
         loop {
-            match self.cutter.header() {
+            match self.splitter.header() {
                 Ok(Some(header)) => return Ok(Some(header)),
                 Ok(None) => {}
                 Err(error) => return Err(AbortReason::Reset(error.code())),
             }
-            if self.cutter.is_between_frames() {
+            if self.splitter.is_between_frames() {
                 self.incoming.watch.done();
             } else {
                 self.incoming.watch.begin_once();
             }
             match self.time_slice.awaiting(self.incoming.chunk()).await? {
-                Some(chunk) => self.cutter.push(chunk),
-                None if self.cutter.is_between_frames() => return Ok(None),
+                Some(chunk) => self.splitter.push(chunk),
+                None if self.splitter.is_between_frames() => return Ok(None),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
             }
         }
@@ -332,8 +332,8 @@ impl Reader<'_> {
 
     /// Acquires a share of the connection's budget for partial frames, unless this frame is already
     /// complete. A frame larger than that budget takes all of it.
-    async fn turn(&self, len: usize) -> Option<Permit> {
-        if self.cutter.has(len) {
+    async fn partial_frame_permit(&self, len: usize) -> Option<Permit> {
+        if self.splitter.has(len) {
             return None;
         }
         let partial_frames = &self.incoming.budgets.partial_frames;
@@ -346,8 +346,8 @@ impl Reader<'_> {
 
     /// Acquires memory for a whole frame. Nothing is read until it is granted.
     async fn memory_for(&self, header: &FrameHeader) -> Result<Permit, ErrorCode> {
-        let (len, longest) = (header.batch_len as usize, self.max_batch_len as usize);
-        records::check_batch_len(len, longest).map_err(|rejection| rejection.code)?;
+        let (len, max_len) = (header.batch_len as usize, self.max_batch_len as usize);
+        records::check_batch_len(len, max_len).map_err(|rejection| rejection.code)?;
         let budget = self.shard.budget();
         let rejection = |error| match error {
             BudgetError::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -365,20 +365,20 @@ impl Reader<'_> {
         &mut self,
         header: &FrameHeader,
         memory: Permit,
-        seen: Instant,
+        header_at: Instant,
     ) -> Result<(), AbortReason> {
         let socket_nanos = self
             .incoming
             .arrival
-            .map_or(0, |at| nanos(seen.saturating_duration_since(at)));
+            .map_or(0, |at| nanos(header_at.saturating_duration_since(at)));
         let chunks = loop {
-            if let Some(chunks) = self.cutter.take(header.len()) {
+            if let Some(chunks) = self.splitter.take(header.len()) {
                 break chunks;
             }
             self.incoming.watch.begin_once();
             self.incoming.watch.holds(HeldMemory::Budget(header.len()));
             match self.time_slice.awaiting(self.incoming.chunk()).await? {
-                Some(chunk) => self.cutter.push(chunk),
+                Some(chunk) => self.splitter.push(chunk),
                 None => return Err(AbortReason::Reset(ErrorCode::CorruptMessage)),
             }
         };
@@ -388,11 +388,11 @@ impl Reader<'_> {
         let received_at = millrace_runtime::now();
         let reception = Reception {
             socket_nanos,
-            receive_nanos: nanos(received_at - seen),
+            receive_nanos: nanos(received_at - header_at),
         };
         let metrics = self.shard.metrics();
         metrics.record_reception(self.log.topic, reception);
-        self.hand_on(WholeFrame {
+        self.dispatch(ReceivedFrame {
             chunks,
             memory,
             reception,
@@ -401,9 +401,9 @@ impl Reader<'_> {
         .await
     }
 
-    async fn hand_on(&mut self, mut frame: WholeFrame) -> Result<(), AbortReason> {
+    async fn dispatch(&mut self, mut frame: ReceivedFrame) -> Result<(), AbortReason> {
         match self.destination {
-            Destination::Here(partition) => {
+            Destination::Local(partition) => {
                 partition.room(frame.len()).await;
                 let budget = self.shard.budget();
                 let checking = partition.check_frame(&mut frame.chunks, &self.client, budget);
@@ -419,7 +419,7 @@ impl Reader<'_> {
                     }
                 };
                 let produced = ProducedBatch {
-                    sent: sent(&frame.chunks, keys, leave),
+                    sent: batch_input(&frame.chunks, keys, leave),
                     growth,
                     memory: Some(frame.memory),
                     reception: frame.reception,
@@ -431,7 +431,7 @@ impl Reader<'_> {
                 };
                 append(partition, produced, &self.stream.lane);
             }
-            Destination::Elsewhere(link) => link.send(frame, &self.stream.lane).await,
+            Destination::Forwarded(link) => link.send(frame, &self.stream.lane).await,
         }
         // Many frames may be ready, so yield to other tasks.
         self.time_slice.proceed().await;
@@ -440,7 +440,7 @@ impl Reader<'_> {
 
     fn reject(&mut self, header: &FrameHeader, code: ErrorCode) {
         self.shard.metrics().rejected(code);
-        self.cutter.skip(header.len());
+        self.splitter.skip(header.len());
         let slot = self.stream.lane.reserve();
         self.stream
             .lane
@@ -453,7 +453,7 @@ pub(super) enum TransactionAdmission {
     /// The frame is not transactional.
     NotNeeded,
     /// The coordinator has granted it, now or earlier.
-    Given(Option<Guard>),
+    Granted(Option<Guard>),
 }
 
 /// Asks the coordinator to admit the frame's producer, if its transaction is not yet open in this
@@ -473,25 +473,25 @@ pub(super) async fn admitted(
     };
     let Some(stamp) = stamp_of_frame(frame) else {
         // The log reports why the frame is malformed.
-        return Ok(TransactionAdmission::Given(None));
+        return Ok(TransactionAdmission::Granted(None));
     };
     let guard = admit(shard, partition, transaction, &stamp).await;
     let guard = guard.inspect_err(|code| {
         let rejected_sequences = &shard.replicas().rejected_sequences;
         rejected_sequences.note(partition.id(), stamp, *code);
     });
-    guard.map(TransactionAdmission::Given)
+    guard.map(TransactionAdmission::Granted)
 }
 
 /// Combines a frame with the results of its checks.
-pub(super) fn sent(
+pub(super) fn batch_input(
     frame: &[Bytes],
     keys: Result<(), ErrorCode>,
     leave: TransactionAdmission,
 ) -> BatchInput<'_> {
     match leave {
         TransactionAdmission::NotNeeded => BatchInput::Frame(frame, keys),
-        TransactionAdmission::Given(guard) => BatchInput::FrameInTransaction(frame, keys, guard),
+        TransactionAdmission::Granted(guard) => BatchInput::FrameInTransaction(frame, keys, guard),
     }
 }
 
@@ -513,8 +513,8 @@ pub(super) fn append(partition: &Rc<Partition>, produced: ProducedBatch<'_>, lan
 /// Resolves when the partition is gone.
 async fn ended(destination: &Destination) -> Result<(), AbortReason> {
     let code = match destination {
-        Destination::Here(partition) => partition.ended().await,
-        Destination::Elsewhere(link) => link.ended().await,
+        Destination::Local(partition) => partition.ended().await,
+        Destination::Forwarded(link) => link.ended().await,
     };
     Err(AbortReason::Reset(code))
 }
@@ -532,7 +532,7 @@ struct Acker<'a> {
 
 impl Acker<'_> {
     async fn run(mut self) {
-        match self.acks().await {
+        match self.send_acks().await {
             Ok(()) => finish(self.send).await,
             Err(ending) => {
                 if let AbortReason::Reset(code) = ending {
@@ -544,14 +544,14 @@ impl Acker<'_> {
     }
 
     /// Sends acknowledgements until the lane ends, which happens after its last frame is settled.
-    async fn acks(&mut self) -> Result<(), AbortReason> {
+    async fn send_acks(&mut self) -> Result<(), AbortReason> {
         let mut batch = AckBatch::default();
         let mut outcomes = Vec::new();
         while self.stream.lane.settled().await {
             outcomes.clear();
             self.stream.lane.take_settled(&mut outcomes, ACKS_PER_WRITE);
             if self.acks == Acks::None {
-                silent(&outcomes)?;
+                reset_on_error(&outcomes)?;
                 continue;
             }
             outcomes.iter().for_each(|outcome| batch.push(&outcome.ack));
@@ -566,7 +566,7 @@ impl Acker<'_> {
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), AbortReason> {
         self.watch.begin(millrace_runtime::now());
-        self.watch.holds(HeldMemory::Beside(bytes.len()));
+        self.watch.holds(HeldMemory::Unbudgeted(bytes.len()));
         let write = async { Ok(self.send.write_chunk(bytes).await?) };
         let stalled = async { Err(AbortReason::Reset(self.watch.stalled().await)) };
         let result = or(write, stalled).await;
@@ -599,7 +599,7 @@ impl Acker<'_> {
 
 /// Returns the first error as a stream reset, which is how a client without acknowledgements learns
 /// of it.
-fn silent(outcomes: &[Outcome]) -> Result<(), AbortReason> {
+fn reset_on_error(outcomes: &[Outcome]) -> Result<(), AbortReason> {
     let error = outcomes
         .iter()
         .map(|outcome| outcome.ack.error())

@@ -57,7 +57,7 @@ pub(super) async fn respond(
         }
         QueueRequest::Alter { group, configs } => {
             settings(shard, &group)
-                .change(caller, configs, Intent::Make)
+                .change(caller, configs, Intent::Apply)
                 .await?;
             QueueResponse::Done
         }
@@ -69,7 +69,7 @@ pub(super) async fn respond(
             let starts = partitions
                 .into_iter()
                 .map(|(index, to)| (index, super::consume::position(to)));
-            queue_admin::reset(shard, caller, &group, &topic, starts, Intent::Make).await?;
+            queue_admin::reset(shard, caller, &group, &topic, starts, Intent::Apply).await?;
             QueueResponse::Done
         }
         QueueRequest::DeadLetters { group, from } => {
@@ -90,8 +90,8 @@ pub(super) async fn respond(
         }
         QueueRequest::Delayed { topic } => {
             topics::describe(shard, caller, &topic)?;
-            let (mut all, _) = cluster.delayed_records(caller, Some(&topic)).await?;
-            QueueResponse::Delayed(all.remove(&topic).unwrap_or_default())
+            let (mut backlogs, _) = cluster.delayed_records(caller, Some(&topic)).await?;
+            QueueResponse::Delayed(backlogs.remove(&topic).unwrap_or_default())
         }
     })
 }

@@ -31,10 +31,10 @@ pub(super) struct QuotaMeter {
     connection: Connection,
     user: Option<String>,
     client_id: Option<Rc<str>>,
-    way: Direction,
+    direction: Direction,
     /// Whether the client is a broker of the cluster, which is exempt from quotas.
     is_brokers: bool,
-    known: RefCell<Option<ClientQuotas>>,
+    cached: RefCell<Option<ClientQuotas>>,
 }
 
 impl QuotaMeter {
@@ -42,7 +42,7 @@ impl QuotaMeter {
         shard: &Rc<Shard>,
         connection: &NativeConnection,
         caller: &Caller<'_>,
-        way: Direction,
+        direction: Direction,
     ) -> Self {
         let user = match caller.identity {
             CallerIdentity::User(user) => Some(user.name().to_owned()),
@@ -53,17 +53,17 @@ impl QuotaMeter {
             connection: connection.connection().clone(),
             user,
             client_id: connection.client_id(),
-            way,
+            direction,
             is_brokers: caller.broker().is_some(),
-            known: RefCell::default(),
+            cached: RefCell::default(),
         }
     }
 
     /// Waits until the client is within its quota or the connection has ended.
     pub(super) async fn wait_for_quota(&self) {
         while let Some(meter) = self.meter() {
-            let owed = meter.owed();
-            if owed.is_zero() || self.connection.close_reason().is_some() {
+            let throttle_time = meter.throttle_time();
+            if throttle_time.is_zero() || self.connection.close_reason().is_some() {
                 return;
             }
             let started_at = millrace_runtime::now();
@@ -73,13 +73,15 @@ impl QuotaMeter {
             let closed = async {
                 self.connection.closed().await;
             };
-            let over = async {
-                sleep(owed).await;
+            let timer = async {
+                sleep(throttle_time).await;
             };
-            or(over, or(changed, closed)).await;
-            let muted = millrace_runtime::elapsed(started_at).as_millis();
-            let muted = u64::try_from(muted).unwrap_or(u64::MAX);
-            self.shard.metrics().add(Counter::NativeMutedMillis, muted);
+            or(timer, or(changed, closed)).await;
+            let muted_ms = millrace_runtime::elapsed(started_at).as_millis();
+            let muted_ms = u64::try_from(muted_ms).unwrap_or(u64::MAX);
+            self.shard
+                .metrics()
+                .add(Counter::NativeMutedMillis, muted_ms);
         }
     }
 
@@ -94,21 +96,21 @@ impl QuotaMeter {
     /// Returns the stream's meter, if a quota applies.
     fn meter(&self) -> Option<Rc<Meter>> {
         let quotas = self.shard.quotas();
-        if !quotas.exist() || self.is_brokers {
+        if !quotas.is_configured() || self.is_brokers {
             return None;
         }
-        let mut known = self.known.borrow_mut();
-        if !known
+        let mut cached = self.cached.borrow_mut();
+        if !cached
             .as_ref()
-            .is_some_and(|known| quotas.are_current(known))
+            .is_some_and(|cached| quotas.are_current(cached))
         {
             let client_id = self.client_id.as_deref().unwrap_or_default();
-            *known = quotas.of_client(self.user.as_deref(), client_id);
+            *cached = quotas.of_client(self.user.as_deref(), client_id);
         }
-        let known = known.as_ref()?;
-        match self.way {
-            Direction::In => known.produced.clone(),
-            Direction::Out => known.consumed.as_ref().map(|(meter, _)| Rc::clone(meter)),
+        let cached = cached.as_ref()?;
+        match self.direction {
+            Direction::In => cached.produced.clone(),
+            Direction::Out => cached.consumed.as_ref().map(|(meter, _)| Rc::clone(meter)),
         }
     }
 }

@@ -21,12 +21,15 @@ pub(super) async fn serve(
     open: ReplicaOpen,
     incoming: impl replicas::Incoming,
     outgoing: impl Outgoing,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) {
     let (context, partitions) = (Rc::clone(shard.replicas()), Rc::clone(&shard));
     let from = open.broker;
     let serving = async {
-        serve_replica_stream(context, partitions, from, open, incoming, outgoing, rest).await;
+        serve_replica_stream(
+            context, partitions, from, open, incoming, outgoing, buffered,
+        )
+        .await;
         Ok(())
     };
     // The result is irrelevant: the follower sees the end of the stream.
@@ -36,19 +39,19 @@ pub(super) async fn serve(
 /// Confirms a route and forwards the replica stream that follows, until it ends or the shard drains.
 pub(super) async fn serve_routed(
     shard: Rc<Shard>,
-    known: &NativeConnection,
+    state: &NativeConnection,
     route: ReplicaRoute,
     mut incoming: Incoming,
     mut send: SendStream,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) {
     let serving = async {
-        let from = known.broker();
-        match confirm(&shard, from, route, &mut incoming, &mut send, rest).await {
-            Ok((open, rest)) => {
-                windows::widen_for_forwarding(&shard, known.connection());
+        let from = state.broker();
+        match confirm(&shard, from, route, &mut incoming, &mut send, buffered).await {
+            Ok((open, buffered)) => {
+                windows::widen_for_forwarding(&shard, state.connection());
                 let loss = LossReports::default();
-                let recv = loss.measure(incoming.stream, known.connection(), open.broker);
+                let recv = loss.measure(incoming.stream, state.connection(), open.broker);
                 // A follower that avoids a hung shard may enter at the owner itself.
                 if route.shard == shard.id() {
                     Box::pin(serve(
@@ -56,14 +59,14 @@ pub(super) async fn serve_routed(
                         open,
                         loss.deliver(recv),
                         send,
-                        rest,
+                        buffered,
                     ))
                     .await;
                 } else {
                     let on_owner = move |owner, recv, send| {
                         named(
                             Work::Peers,
-                            Box::pin(serve(owner, open, loss.deliver(recv), send, rest)),
+                            Box::pin(serve(owner, open, loss.deliver(recv), send, buffered)),
                         )
                     };
                     forward::replica::relay(&shard, route.shard, recv, send, on_owner).await;
@@ -83,7 +86,7 @@ async fn confirm(
     route: ReplicaRoute,
     incoming: &mut Incoming,
     send: &mut SendStream,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) -> Result<(ReplicaOpen, ChunkQueue), OpeningError> {
     if from.is_none() {
         return Err(OpeningError::Rejected(peers::no_broker()));
@@ -94,8 +97,8 @@ async fn confirm(
         return Err(OpeningError::Rejected(rejection));
     }
     send_message(send, StreamKind::ReplicaRoute, &route).await?;
-    let opened = Opening::next_message::<ReplicaOpen>(incoming, rest).await?;
-    let (open, rest) = opened.ok_or(AbortReason::Gone)?;
+    let opened = Opening::next_message::<ReplicaOpen>(incoming, buffered).await?;
+    let (open, buffered) = opened.ok_or(AbortReason::Disconnected)?;
     peers::admit(shard, from, open.cluster, open.broker).map_err(OpeningError::Rejected)?;
-    Ok((open, rest))
+    Ok((open, buffered))
 }

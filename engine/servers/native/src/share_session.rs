@@ -62,12 +62,12 @@ pub(super) async fn serve(
     open: QueueOpen,
     mut incoming: Incoming,
     mut send: SendStream,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) {
     let state = CallerState::of(&shard, connection);
     let allowed = state
         .caller()
-        .may(Operation::Read, Resource::group(&open.group));
+        .authorize(Operation::Read, Resource::group(&open.group));
     let checked = check_ids(&open).and(allowed);
     let permit = match checked.and_then(|()| ShareSessionPermit::acquire(&shard, &open.group)) {
         Ok(permit) => permit,
@@ -92,7 +92,7 @@ pub(super) async fn serve(
     // In this order, one poll takes a command from the stream to its response.
     let work = or(
         or(
-            session.read(&mut incoming, rest, fetches, acknowledgements),
+            session.read(&mut incoming, buffered, fetches, acknowledgements),
             session.acknowledge(to_acknowledge),
         ),
         or(session.fetch(to_fetch), write(&mut send, to_write)),
@@ -105,7 +105,7 @@ pub(super) async fn serve(
             incoming.stop(code);
             reset(&mut send, code);
         }
-        Err(AbortReason::Gone) => {}
+        Err(AbortReason::Disconnected) => {}
     }
 }
 
@@ -154,14 +154,14 @@ impl Session<'_> {
     async fn read(
         &self,
         incoming: &mut Incoming,
-        mut rest: ChunkQueue,
+        mut buffered: ChunkQueue,
         fetches: Sender<Fetch>,
         acknowledgements: Sender<Acknowledgements>,
     ) -> Result<(), AbortReason> {
         let mut pace = self.shard.pace();
         loop {
             let command;
-            (command, rest) = match Opening::next_message(incoming, rest).await {
+            (command, buffered) = match Opening::next_message(incoming, buffered).await {
                 Ok(Some(next)) => next,
                 Ok(None) => return Ok(()),
                 Err(OpeningError::Ended(reason)) => return Err(reason),

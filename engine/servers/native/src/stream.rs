@@ -56,7 +56,7 @@ const MAX_WAITING_STREAMS: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AbortReason {
     /// The client reset the stream or the connection is gone, so nothing is reported.
-    Gone,
+    Disconnected,
     /// The broker resets the stream with this error.
     Reset(ErrorCode),
     /// The broker is shutting down: received data is processed, then the stream is finished.
@@ -65,13 +65,13 @@ pub(super) enum AbortReason {
 
 impl From<ReadError> for AbortReason {
     fn from(_: ReadError) -> Self {
-        Self::Gone
+        Self::Disconnected
     }
 }
 
 impl From<WriteError> for AbortReason {
     fn from(_: WriteError) -> Self {
-        Self::Gone
+        Self::Disconnected
     }
 }
 
@@ -164,9 +164,11 @@ pub(super) struct Opening {
 
 impl Opening {
     /// Reads the preface.
-    pub(super) async fn begin(incoming: &mut Incoming) -> Result<(Self, Preface), OpeningError> {
+    pub(super) async fn read_preface(
+        incoming: &mut Incoming,
+    ) -> Result<(Self, Preface), OpeningError> {
         incoming.watch.begin(millrace_runtime::now());
-        incoming.watch.holds(HeldMemory::Beside(OPENING_LEN));
+        incoming.watch.holds(HeldMemory::Unbudgeted(OPENING_LEN));
         let mut reader = MessageReader::default();
         loop {
             if let Some(preface) = reader.preface()? {
@@ -180,18 +182,18 @@ impl Opening {
     /// idle between messages.
     pub(super) async fn next_message<M: Message>(
         incoming: &mut Incoming,
-        mut rest: ChunkQueue,
+        mut buffered: ChunkQueue,
     ) -> Result<Option<(M, ChunkQueue)>, OpeningError> {
-        if rest.is_empty() {
+        if buffered.is_empty() {
             let Some(chunk) = incoming.chunk().await? else {
                 return Ok(None);
             };
-            rest.push(chunk);
+            buffered.push(chunk);
         }
         incoming.watch.begin(millrace_runtime::now());
-        incoming.watch.holds(HeldMemory::Beside(OPENING_LEN));
+        incoming.watch.holds(HeldMemory::Unbudgeted(OPENING_LEN));
         Self {
-            reader: rest.into(),
+            reader: buffered.into(),
         }
         .message(incoming)
         .await

@@ -21,7 +21,7 @@ const MAX_LISTED: usize = 250;
 
 /// Maximum bytes per response, unless it has a single transaction. One always fits, because its
 /// record fits in a batch.
-const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
+const MAX_PAGE_LEN: usize = MAX_MESSAGE_LEN / 2;
 
 /// The encoded size of a transaction without its id and partitions, and of a topic without its name
 /// and partitions.
@@ -94,7 +94,7 @@ async fn list(
     let listed = transactions::page(shard, caller, after, MAX_LISTED).await?;
     let infos: Vec<TransactionInfo> = listed.into_iter().map(transaction_to_wire).collect();
     let described = RefCell::new(infos.clone());
-    let all = infos.iter().enumerate().map(|(at, info)| {
+    let queries = infos.iter().enumerate().map(|(at, info)| {
         let described = &described;
         async move {
             let response = describe(shard, caller, info.id.clone()).await;
@@ -104,24 +104,25 @@ async fn list(
             }
         }
     });
-    JoinAll::new(all).await;
-    Ok(part_of(described.into_inner()))
+    JoinAll::new(queries).await;
+    Ok(truncate_to_page(described.into_inner()))
 }
 
 /// Truncates the list to fit in one message.
-fn part_of(mut all: Vec<TransactionInfo>) -> Vec<TransactionInfo> {
+fn truncate_to_page(mut transactions: Vec<TransactionInfo>) -> Vec<TransactionInfo> {
     let mut len = 0;
-    let fitting = all.iter().take_while(|info| {
-        len += len_of(info);
-        len <= PART_LEN
+    let fitting = transactions.iter().take_while(|info| {
+        len += encoded_len(info);
+        len <= MAX_PAGE_LEN
     });
     let fitting = fitting.count().max(1);
-    all.truncate(fitting);
-    all
+    transactions.truncate(fitting);
+    transactions
 }
 
-fn len_of(info: &TransactionInfo) -> usize {
-    let topic = |of: &TopicPartitions| TOPIC_LEN + of.topic.len() + 4 * of.partitions.len();
+fn encoded_len(info: &TransactionInfo) -> usize {
+    let topic =
+        |entry: &TopicPartitions| TOPIC_LEN + entry.topic.len() + 4 * entry.partitions.len();
     INFO_LEN + info.id.len() + info.partitions.iter().map(topic).sum::<usize>()
 }
 
@@ -164,11 +165,11 @@ mod tests {
                 100
             ],
         };
-        let part = part_of((0..MAX_LISTED).map(info).collect());
+        let part = truncate_to_page((0..MAX_LISTED).map(info).collect());
         assert!((10..MAX_LISTED).contains(&part.len()), "{}", part.len());
         let response = Response::Transaction(Box::new(TransactionResponse::Listed(part)));
         let message = millrace_wire::encode(StreamKind::Control, &response).unwrap();
         assert!(message.len() <= MAX_MESSAGE_LEN, "{}", message.len());
-        assert!(part_of(Vec::new()).is_empty());
+        assert!(truncate_to_page(Vec::new()).is_empty());
     }
 }

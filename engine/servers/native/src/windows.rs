@@ -17,14 +17,14 @@ const WAITING_STREAMS: usize = 256;
 
 /// Returns the transport limits for a client of this shard.
 pub fn transport_limits(shard: &Shard) -> TransportLimits {
-    let usual = TransportLimits::broker();
+    let defaults = TransportLimits::broker();
     let share = shard.waiting_streams().limit() / WAITING_STREAMS;
     let share = u32::try_from(share).unwrap_or(u32::MAX);
-    let stream_window = share.clamp(MIN_WINDOW, usual.stream_window);
+    let stream_window = share.clamp(MIN_WINDOW, defaults.stream_window);
     TransportLimits {
         stream_window,
-        send_window: usual.send_window.min(2 * stream_window),
-        ..usual
+        send_window: defaults.send_window.min(2 * stream_window),
+        ..defaults
     }
 }
 
@@ -42,7 +42,7 @@ pub(super) fn widen_for_forwarding(shard: &Shard, connection: &Connection) {
 }
 
 /// Reserves memory for the window of a stream that may have to wait, if any is left.
-pub(super) fn room_to_wait(shard: &Shard) -> Option<Permit> {
+pub(super) fn reserve_window(shard: &Shard) -> Option<Permit> {
     let window = transport_limits(shard).stream_window as usize;
     shard.waiting_streams().try_acquire(window).ok().flatten()
 }

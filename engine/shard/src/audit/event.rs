@@ -71,10 +71,10 @@ pub(super) const fn decision(is_allowed: bool) -> &'static str {
 }
 
 impl<'a> Event<'a> {
-    pub(super) fn new(event: Kind, by: Origin<'a>) -> Self {
+    pub(super) fn new(event: Kind, origin: Origin<'a>) -> Self {
         Self {
             event,
-            by,
+            by: origin,
             mechanism: None,
             operation: None,
             resource: None,
@@ -105,7 +105,7 @@ impl<'a> Event<'a> {
 }
 
 /// Truncates a client-controlled string, which can be as long as a request.
-pub fn short(text: &str) -> Cow<'_, str> {
+pub fn truncate(text: &str) -> Cow<'_, str> {
     let end = text.char_indices().nth(MAX_CHARS);
     Cow::Borrowed(end.map_or(text, |(end, _)| &text[..end]))
 }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_line_omits_unknown_fields() {
-        let by = Origin {
+        let origin = Origin {
             principal: Some("User:a\"b\n".into()),
             address: "10.0.0.1".parse().ok(),
             protocol: Some("kafka"),
@@ -133,9 +133,9 @@ mod tests {
         let event = Event {
             operation: Some("Write"),
             resource: Some("topic"),
-            name: Some(short("t")),
+            name: Some(truncate("t")),
             decision: Some(decision(false)),
-            ..Event::new(Kind::Refusal, by)
+            ..Event::new(Kind::Refusal, origin)
         };
         let line = event.line(Timestamp(1_700_000_000_042), BrokerId(3));
         let expected = concat!(
@@ -145,6 +145,6 @@ mod tests {
         );
         assert_eq!(line, expected);
         let long = "\u{e9}".repeat(1_000);
-        assert_eq!(short(&long).chars().count(), MAX_CHARS);
+        assert_eq!(truncate(&long).chars().count(), MAX_CHARS);
     }
 }

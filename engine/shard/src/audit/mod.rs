@@ -22,22 +22,22 @@ use crate::clock;
 use crate::metrics::ShardMetrics;
 use event::{Event, Kind, decision};
 
-pub use event::{Origin, short};
+pub use event::{Origin, truncate};
 pub use recent::Change;
 pub use trail::AuditFile;
 
 /// Minimum interval between two log lines for the same rejection.
-const PAUSE: Duration = Duration::from_secs(60);
+const MIN_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of distinct rejections tracked. Above it, some are logged again early.
-const MAX_KNOWN: usize = 1_000;
+const MAX_TRACKED: usize = 1_000;
 
 /// A shard's recorder of audit events.
 #[derive(Debug)]
 pub struct Audit {
     metrics: ShardMetrics,
     audit_file: Arc<AuditFile>,
-    known: RefCell<RepeatedDenials>,
+    denials: RefCell<RepeatedDenials>,
 }
 
 /// A login attempt.
@@ -72,7 +72,7 @@ impl Audit {
         Self {
             metrics,
             audit_file,
-            known: RefCell::default(),
+            denials: RefCell::default(),
         }
     }
 
@@ -103,7 +103,7 @@ impl Audit {
     /// Records a failed login.
     pub fn login_rejected(&self, attempt: Attempt<'_>, reason: &dyn fmt::Display) {
         let (user, address) = (
-            short(attempt.user.unwrap_or_default()),
+            truncate(attempt.user.unwrap_or_default()),
             attempt.address.to_canonical(),
         );
         if let Some(times) = self.note(format!("{address} {user}")) {
@@ -115,11 +115,11 @@ impl Audit {
     fn login(&self, attempt: Attempt<'_>, rejected: Option<&dyn fmt::Display>) {
         let is_allowed = rejected.is_none();
         self.metrics.login(attempt.mechanism, is_allowed);
-        if !self.audit_file.is_kept() {
+        if !self.audit_file.is_enabled() {
             return;
         }
-        let name = attempt.user.map(|user| format!("User:{}", short(user)));
-        let by = Origin {
+        let name = attempt.user.map(|user| format!("User:{}", truncate(user)));
+        let origin = Origin {
             principal: name.map(Into::into),
             address: Some(attempt.address.to_canonical()),
             protocol: Some(attempt.protocol),
@@ -129,7 +129,7 @@ impl Audit {
             mechanism: Some(attempt.mechanism),
             decision: Some(decision(is_allowed)),
             reason: rejected.map(ToString::to_string),
-            ..Event::new(Kind::Login, by)
+            ..Event::new(Kind::Login, origin)
         });
     }
 
@@ -144,16 +144,16 @@ impl Audit {
         rule: impl FnOnce() -> String,
     ) {
         self.metrics.rejected_operation(denied.resource);
-        let cause = short(reason);
+        let cause = truncate(reason);
         let from = origin.address;
         if let Some(times) = self.note(format!("{from:?} {cause}")) {
             millrace_log::info!(why = %cause, %by, times, "operation refused");
         }
-        if self.audit_file.is_kept() {
+        if self.audit_file.is_enabled() {
             self.audit_file.record(&Event {
                 operation: Some(denied.operation),
                 resource: Some(denied.resource),
-                name: Some(short(denied.name)),
+                name: Some(truncate(denied.name)),
                 decision: Some(decision(false)),
                 rule: Some(rule()),
                 ..Event::new(Kind::Refusal, origin)
@@ -173,22 +173,22 @@ impl Audit {
         self.audit_file.changed(origin, kind, what);
     }
 
-    fn note(&self, what: String) -> Option<u64> {
+    fn note(&self, key: String) -> Option<u64> {
         let now = millrace_runtime::now();
-        self.known.borrow_mut().note(what, now)
+        self.denials.borrow_mut().note(key, now)
     }
 }
 
 impl AuditFile {
     /// Records a change without logging it. Can be called outside a shard.
-    pub fn changed(&self, origin: Origin<'_>, kind: ChangeKind, what: &dyn fmt::Display) {
+    pub fn changed(&self, origin: Origin<'_>, kind: ChangeKind, description: &dyn fmt::Display) {
         self.recent
-            .note(clock::timestamp(), &origin, kind, &what.to_string());
-        if self.is_kept() {
+            .note(clock::timestamp(), &origin, kind, &description.to_string());
+        if self.is_enabled() {
             self.record(&Event {
                 operation: Some(kind.operation),
                 resource: Some(kind.resource),
-                name: Some(what.to_string().into()),
+                name: Some(description.to_string().into()),
                 decision: Some(decision(true)),
                 ..Event::new(Kind::Change, origin)
             });
@@ -211,12 +211,14 @@ struct RepeatedDenials(HashMap<String, (Instant, u64)>);
 impl RepeatedDenials {
     /// Counts an occurrence. If a log line is due, returns the number of occurrences since the last
     /// one.
-    fn note(&mut self, what: String, now: Instant) -> Option<u64> {
-        if self.0.len() >= MAX_KNOWN {
+    fn note(&mut self, key: String, now: Instant) -> Option<u64> {
+        if self.0.len() >= MAX_TRACKED {
             self.0.clear();
         }
-        match self.0.get_mut(&what) {
-            Some((logged_at, times)) if now.saturating_duration_since(*logged_at) < PAUSE => {
+        match self.0.get_mut(&key) {
+            Some((logged_at, times))
+                if now.saturating_duration_since(*logged_at) < MIN_LOG_INTERVAL =>
+            {
                 *times += 1;
                 None
             }
@@ -225,7 +227,7 @@ impl RepeatedDenials {
                 Some(std::mem::take(times) + 1)
             }
             None => {
-                self.0.insert(what, (now, 0));
+                self.0.insert(key, (now, 0));
                 Some(1)
             }
         }
@@ -238,10 +240,10 @@ mod tests {
 
     #[test]
     fn repeated_events_are_logged_once_a_minute_with_a_count() {
-        let (mut known, started_at) = (RepeatedDenials::default(), Instant::now());
-        let mut note = |what: &str, seconds| {
+        let (mut denials, started_at) = (RepeatedDenials::default(), Instant::now());
+        let mut note = |key: &str, seconds| {
             let now = started_at + Duration::from_secs(seconds);
-            known.note(what.to_owned(), now)
+            denials.note(key.to_owned(), now)
         };
         assert_eq!(note("a", 0), Some(1));
         assert_eq!(note("a", 1), None);

@@ -7,7 +7,7 @@ use millrace_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::trail::lock;
-use super::{ChangeKind, Origin, short};
+use super::{ChangeKind, Origin, truncate};
 
 /// Number of changes retained.
 const MAX_CHANGES: usize = 50;
@@ -31,21 +31,27 @@ pub struct Change {
 pub(super) struct Recent(Mutex<VecDeque<Change>>);
 
 impl Recent {
-    pub(super) fn note(&self, at: Timestamp, by: &Origin<'_>, kind: ChangeKind, what: &str) {
+    pub(super) fn note(
+        &self,
+        at: Timestamp,
+        origin: &Origin<'_>,
+        kind: ChangeKind,
+        description: &str,
+    ) {
         let change = Change {
             at_ms: at.0,
-            principal: by.principal.as_deref().map(str::to_owned),
-            address: by.address.map(|address| address.to_string()),
+            principal: origin.principal.as_deref().map(str::to_owned),
+            address: origin.address.map(|address| address.to_string()),
             told: kind.message.to_owned(),
             operation: kind.operation.to_owned(),
             resource: kind.resource.to_owned(),
-            name: short(what).into_owned(),
+            name: truncate(description).into_owned(),
         };
-        let mut all = lock(&self.0);
-        if all.len() == MAX_CHANGES {
-            all.pop_front();
+        let mut changes = lock(&self.0);
+        if changes.len() == MAX_CHANGES {
+            changes.pop_front();
         }
-        all.push_back(change);
+        changes.push_back(change);
     }
 
     /// Returns all retained changes, newest first.

@@ -54,7 +54,7 @@ pub struct AuditFile {
 
 #[derive(Debug)]
 struct Writer {
-    orders: flume::Sender<Order>,
+    commands: flume::Sender<Command>,
     /// Disconnects when the writer thread exits.
     ended: flume::Receiver<()>,
 }
@@ -68,7 +68,7 @@ struct Shared {
 }
 
 #[derive(Debug)]
-enum Order {
+enum Command {
     Write { line: String, is_change: bool },
     Open,
 }
@@ -101,43 +101,43 @@ impl AuditFile {
         *lock(&self.shared.next) = Some(path.to_owned());
         if let Some(writer) = &*writer {
             // If the queue is full, the thread still opens the file before its next write.
-            let _ = writer.orders.try_send(Order::Open);
+            let _ = writer.commands.try_send(Command::Open);
             return Ok(());
         }
-        let (orders, taken) = flume::bounded(MAX_QUEUED);
+        let (commands, receiver) = flume::bounded(MAX_QUEUED);
         let (alive, ended) = flume::bounded(0);
-        let mut scribe = AuditWriter::new(self.broker, Arc::clone(&self.shared));
+        let mut audit_writer = AuditWriter::new(self.broker, Arc::clone(&self.shared));
         let thread = std::thread::Builder::new().name("audit".to_owned());
         thread.spawn(move || {
             let _alive: flume::Sender<()> = alive;
-            scribe.run(&taken);
+            audit_writer.run(&receiver);
         })?;
-        let _ = orders.try_send(Order::Open);
-        *writer = Some(Writer { orders, ended });
+        let _ = commands.try_send(Command::Open);
+        *writer = Some(Writer { commands, ended });
         Ok(())
     }
 
     /// Returns whether an audit file is configured.
-    pub(crate) fn is_kept(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         lock(&self.writer).is_some()
     }
 
     /// Returns the number of lines lost since startup, or `None` if no file is configured.
     pub fn lost(&self) -> Option<u64> {
         let lost = self.shared.lost.load(Ordering::Relaxed);
-        self.is_kept().then_some(lost)
+        self.is_enabled().then_some(lost)
     }
 
     /// Queues an event. Never waits for the file.
     pub fn record(&self, event: &Event<'_>) {
-        let orders = lock(&self.writer).as_ref().map(|it| it.orders.clone());
+        let orders = lock(&self.writer).as_ref().map(|it| it.commands.clone());
         let Some(orders) = orders else {
             return;
         };
         let is_change = event.event == Kind::Change;
         let has_room = is_change || orders.len() < MAX_QUEUED - FOR_CHANGES;
         let line = event.line(clock::timestamp(), self.broker);
-        if !has_room || orders.try_send(Order::Write { line, is_change }).is_err() {
+        if !has_room || orders.try_send(Command::Write { line, is_change }).is_err() {
             self.shared.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -145,8 +145,8 @@ impl AuditFile {
     /// Stops the writer thread and waits briefly for queued lines to be written.
     pub fn close(&self) {
         let writer = lock(&self.writer).take();
-        if let Some(Writer { orders, ended }) = writer {
-            drop(orders);
+        if let Some(Writer { commands, ended }) = writer {
+            drop(commands);
             // Nothing is ever sent: the channel disconnects when the thread exits.
             let _ = ended.recv_timeout(FLUSH_TIMEOUT);
         }
@@ -162,23 +162,23 @@ struct AuditWriter {
     /// Number of lost lines already reported in the file.
     reported_lost: u64,
     has_failed: bool,
-    allowance: TokenBucket,
+    rate_limit: TokenBucket,
 }
 
 /// A token bucket that limits login and denial events.
 struct TokenBucket {
-    left: f64,
+    tokens: f64,
     at: Instant,
 }
 
 impl TokenBucket {
     fn take(&mut self, now: Instant) -> bool {
-        let earned = now.saturating_duration_since(self.at).as_secs_f64() * A_SECOND;
-        self.left = (self.left + earned).min(BURST);
+        let refill = now.saturating_duration_since(self.at).as_secs_f64() * A_SECOND;
+        self.tokens = (self.tokens + refill).min(BURST);
         self.at = now;
-        let is_there = self.left >= 1.0;
-        self.left -= if is_there { 1.0 } else { 0.0 };
-        is_there
+        let has_token = self.tokens >= 1.0;
+        self.tokens -= if has_token { 1.0 } else { 0.0 };
+        has_token
     }
 }
 
@@ -191,22 +191,22 @@ impl AuditWriter {
             file: None,
             reported_lost: 0,
             has_failed: false,
-            allowance: TokenBucket {
-                left: BURST,
+            rate_limit: TokenBucket {
+                tokens: BURST,
                 at: Instant::now(),
             },
         }
     }
 
-    fn run(&mut self, orders: &flume::Receiver<Order>) {
+    fn run(&mut self, orders: &flume::Receiver<Command>) {
         while let Ok(first) = orders.recv() {
             let (mut text, mut lines) = (String::new(), 0);
-            let more = orders.try_iter().take(MAX_WRITTEN);
-            for order in std::iter::once(first).chain(more) {
-                let Order::Write { line, is_change } = order else {
+            let queued = orders.try_iter().take(MAX_WRITTEN);
+            for order in std::iter::once(first).chain(queued) {
+                let Command::Write { line, is_change } = order else {
                     continue;
                 };
-                if is_change || self.allowance.take(Instant::now()) {
+                if is_change || self.rate_limit.take(Instant::now()) {
                     text += &line;
                     lines += 1;
                 } else {
@@ -344,14 +344,14 @@ mod tests {
     fn unauthenticated_clients_fill_only_part_of_the_file() {
         let started_at = Instant::now();
         let mut allowance = TokenBucket {
-            left: BURST,
+            tokens: BURST,
             at: started_at,
         };
-        let mut taken = |seconds| {
+        let mut admitted = |seconds| {
             let now = started_at + Duration::from_secs(seconds);
             (0..20_000).filter(|_| allowance.take(now)).count()
         };
-        assert_eq!([taken(0), taken(1), taken(3)], [10_000, 100, 200]);
+        assert_eq!([admitted(0), admitted(1), admitted(3)], [10_000, 100, 200]);
     }
 
     /// A pipe without a reader simulates a hung disk.

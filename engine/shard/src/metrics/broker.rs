@@ -155,8 +155,8 @@ fn connections(page: &mut Page, shards: &[ShardSnapshot]) {
         ("kafka", Gauge::KafkaConnections),
     ];
     for (protocol, gauge) in gauges {
-        let all: u64 = shards.iter().map(|shard| shard.gauge(gauge)).sum();
-        open.sample(format_args!("protocol=\"{protocol}\""), all);
+        let total: u64 = shards.iter().map(|shard| shard.gauge(gauge)).sum();
+        open.sample(format_args!("protocol=\"{protocol}\""), total);
     }
     let help = "Connections that were refused, by protocol: at a limit, or for invalid data.";
     let mut rejected = page.family("refused_connections", Kind::Counter, Unit::Count, help);
@@ -165,8 +165,8 @@ fn connections(page: &mut Page, shards: &[ShardSnapshot]) {
         ("kafka", Counter::KafkaConnectionsRefused),
     ];
     for (protocol, counter) in counters {
-        let all: u64 = shards.iter().map(|shard| shard.counter(counter)).sum();
-        rejected.sample(format_args!("protocol=\"{protocol}\""), all);
+        let total: u64 = shards.iter().map(|shard| shard.counter(counter)).sum();
+        rejected.sample(format_args!("protocol=\"{protocol}\""), total);
     }
 }
 

@@ -56,31 +56,34 @@ fn preference(accept: &str, kind: &str, subtypes: &[&str], versions: &[&str]) ->
     let ranges = accept.split(',').filter_map(|range| {
         let mut parts = range.split(';').map(str::trim);
         let (range_kind, subtype) = parts.next()?.split_once('/')?;
-        let is = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
-        let exactness = match (range_kind, subtype) {
+        let equals = |text: &str, other: &str| text.eq_ignore_ascii_case(other);
+        let specificity = match (range_kind, subtype) {
             ("*", "*") => 0,
-            (range_kind, "*") if is(range_kind, kind) => 1,
-            (range_kind, subtype) if is(range_kind, kind) => {
-                subtypes.iter().any(|one| is(one, subtype)).then_some(2)?
-            }
+            (range_kind, "*") if equals(range_kind, kind) => 1,
+            (range_kind, subtype) if equals(range_kind, kind) => subtypes
+                .iter()
+                .any(|text| equals(text, subtype))
+                .then_some(2)?,
             _ => return None,
         };
-        let mut wanted = 1000;
+        let mut quality = 1000;
         for parameter in parts {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             let value = value.trim().trim_matches('"');
             match name.trim() {
-                name if is(name, "q") => wanted = thousandths(value),
-                name if is(name, "version") && !versions.iter().any(|v| value.starts_with(v)) => {
+                name if equals(name, "q") => quality = thousandths(value),
+                name if equals(name, "version")
+                    && !versions.iter().any(|v| value.starts_with(v)) =>
+                {
                     return None;
                 }
                 _ => {}
             }
         }
-        Some((exactness, wanted))
+        Some((specificity, quality))
     });
     let best = ranges.max();
-    best.map_or((0, 0), |(exactness, wanted)| (wanted, exactness))
+    best.map_or((0, 0), |(specificity, quality)| (quality, specificity))
 }
 
 /// Converts a `q` value to thousandths. An invalid value counts as 1.
@@ -119,11 +122,17 @@ impl Page {
 
     /// Starts a Millrace metric. `name` excludes the prefix, unit and suffix.
     pub(super) fn family(&mut self, name: &str, kind: Kind, unit: Unit, help: &str) -> Family<'_> {
-        self.common(&format!("{PREFIX}_{name}"), kind, unit, help)
+        self.standard_family(&format!("{PREFIX}_{name}"), kind, unit, help)
     }
 
     /// Starts a metric with a standard name, without the Millrace prefix.
-    pub(super) fn common(&mut self, name: &str, kind: Kind, unit: Unit, help: &str) -> Family<'_> {
+    pub(super) fn standard_family(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        unit: Unit,
+        help: &str,
+    ) -> Family<'_> {
         let unit = match unit {
             Unit::Count => "",
             Unit::Bytes => "bytes",
@@ -138,7 +147,7 @@ impl Page {
             Kind::Info => format!("{family}_info"),
             Kind::Gauge | Kind::Histogram => family.clone(),
         };
-        let word = match kind {
+        let type_name = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
             Kind::Histogram => "histogram",
@@ -147,16 +156,20 @@ impl Page {
         let out = &mut self.out;
         match self.format {
             Exposition::OpenMetrics => {
-                line(out, format_args!("# TYPE {family} {word}"));
+                line(out, format_args!("# TYPE {family} {type_name}"));
                 if !unit.is_empty() {
                     line(out, format_args!("# UNIT {family} {unit}"));
                 }
                 line(out, format_args!("# HELP {family} {help}"));
             }
             Exposition::Prometheus => {
-                let word = if kind == Kind::Info { "gauge" } else { word };
+                let type_name = if kind == Kind::Info {
+                    "gauge"
+                } else {
+                    type_name
+                };
                 line(out, format_args!("# HELP {sample} {help}"));
-                line(out, format_args!("# TYPE {sample} {word}"));
+                line(out, format_args!("# TYPE {sample} {type_name}"));
             }
         }
         Family { out, sample }
@@ -186,11 +199,16 @@ impl Family<'_> {
     /// Writes a sample with preformatted labels. User-supplied text must go through [`escaped`]
     /// first.
     pub(super) fn sample(&mut self, labels: fmt::Arguments<'_>, value: impl Display) {
-        self.part("", labels, value);
+        self.suffixed_sample("", labels, value);
     }
 
     /// Writes a histogram sample whose name ends in `suffix`.
-    pub(super) fn part(&mut self, suffix: &str, labels: fmt::Arguments<'_>, value: impl Display) {
+    pub(super) fn suffixed_sample(
+        &mut self,
+        suffix: &str,
+        labels: fmt::Arguments<'_>,
+        value: impl Display,
+    ) {
         let sample = &self.sample;
         line(
             self.out,

@@ -52,7 +52,7 @@ pub use stages::{MAX_WATCHED_TOPICS, MINUTE, Minute, StageRecorder, TooManyWatch
 pub use table::{Counter, Gauge, Unit};
 pub use thread::{SchedulerStats, ThreadTimes, thread_time};
 use topics::TopicTotals;
-pub use transactions::{HeldBackPartition, TransactionsReport};
+pub use transactions::{BlockedPartition, TransactionsReport};
 
 use crate::trace::{Reception, Trace};
 
@@ -125,25 +125,25 @@ impl ShardMetrics {
     }
 
     /// Adds to a gauge.
-    pub fn raise(&self, gauge: Gauge, by: u64) {
+    pub fn raise(&self, gauge: Gauge, amount: u64) {
         let cell = &self.inner.gauges[gauge as usize];
-        cell.set(cell.get() + by);
+        cell.set(cell.get() + amount);
     }
 
     /// Subtracts from a gauge.
     ///
     /// # Panics
     /// If the gauge would become negative, which indicates an accounting bug.
-    pub fn lower(&self, gauge: Gauge, by: u64) {
+    pub fn decrease(&self, gauge: Gauge, amount: u64) {
         let cell = &self.inner.gauges[gauge as usize];
-        let rest = cell.get().checked_sub(by);
-        cell.set(rest.expect("a gauge is never decreased by more than it was increased"));
+        let remaining = cell.get().checked_sub(amount);
+        cell.set(remaining.expect("a gauge is never decreased by more than it was increased"));
     }
 
     /// Counts a rejected append.
     pub fn rejected(&self, code: ErrorCode) {
         let mut rejections = self.inner.rejections.borrow_mut();
-        match rejections.iter_mut().find(|(known, _)| *known == code) {
+        match rejections.iter_mut().find(|(key, _)| *key == code) {
             Some((_, count)) => *count += 1,
             None => rejections.push((code, 1)),
         }
@@ -160,8 +160,8 @@ impl ShardMetrics {
     }
 
     /// Counts a successful or failed login by mechanism.
-    pub fn login(&self, mechanism: &'static str, is_good: bool) {
-        count_of(&self.inner.logins, (mechanism, is_good));
+    pub fn login(&self, mechanism: &'static str, is_success: bool) {
+        count_of(&self.inner.logins, (mechanism, is_success));
     }
 
     /// Counts a denied operation by resource type.
@@ -218,7 +218,7 @@ impl ShardMetrics {
 
     /// Returns the slowest batches of the last minutes, slowest first.
     pub fn slow(&self, now: Instant) -> Vec<SlowBatch> {
-        self.inner.slow.kept(now)
+        self.inner.slow.slowest(now)
     }
 
     /// Returns the latencies of a stage since startup.
@@ -242,8 +242,8 @@ impl ShardMetrics {
         for (code, count) in self.inner.rejections.borrow().iter() {
             errors.insert(format!("batches rejected with {code}"), *count);
         }
-        for ((mechanism, is_good), count) in self.inner.logins.borrow().iter() {
-            if !is_good {
+        for ((mechanism, is_success), count) in self.inner.logins.borrow().iter() {
+            if !is_success {
                 errors.insert(format!("failed {mechanism} logins"), *count);
             }
         }
@@ -288,11 +288,11 @@ impl ShardMetrics {
 }
 
 /// Increments the count for a key. The search is linear because there are few keys.
-fn count_of<T: PartialEq>(counts: &RefCell<Vec<(T, u64)>>, what: T) {
+fn count_of<T: PartialEq>(counts: &RefCell<Vec<(T, u64)>>, key: T) {
     let mut counts = counts.borrow_mut();
-    match counts.iter_mut().find(|(known, _)| *known == what) {
+    match counts.iter_mut().find(|(existing, _)| *existing == key) {
         Some((_, count)) => *count += 1,
-        None => counts.push((what, 1)),
+        None => counts.push((key, 1)),
     }
 }
 
@@ -376,7 +376,7 @@ mod tests {
         metrics.count(Counter::BatchesIn);
         metrics.add(Counter::BytesIn, 100);
         metrics.raise(Gauge::Connections, 2);
-        metrics.lower(Gauge::Connections, 1);
+        metrics.decrease(Gauge::Connections, 1);
         metrics.rejected(ErrorCode::CorruptMessage);
         metrics.rejected(ErrorCode::CorruptMessage);
         (0..4).for_each(|_| metrics.record(Stage::Device, TopicId([0; 16]), 83_000));
@@ -394,6 +394,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "never decreased by more than it was increased")]
     fn a_negative_gauge_panics() {
-        ShardMetrics::new(ShardId(0)).lower(Gauge::Connections, 1);
+        ShardMetrics::new(ShardId(0)).decrease(Gauge::Connections, 1);
     }
 }

@@ -17,7 +17,7 @@ use super::thread::clock;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProcessReport {
     /// Total CPU time of all threads.
-    pub processor_time: Duration,
+    pub cpu_time: Duration,
     /// Open files and sockets.
     pub open_files: Option<u64>,
     /// The limit on open files.
@@ -44,7 +44,7 @@ impl ProcessReport {
     #[boxed]
     pub async fn gather() -> Self {
         Self {
-            processor_time: clock(libc::CLOCK_PROCESS_CPUTIME_ID),
+            cpu_time: clock(libc::CLOCK_PROCESS_CPUTIME_ID),
             open_files: open_files().await,
             open_files_limit: millrace_config::checks::open_files_limit(),
             usage: usage(),
@@ -123,10 +123,11 @@ impl Stat {
 /// Writes the report.
 pub(super) fn render(page: &mut Page, report: &ProcessReport) {
     let help = "Total user and system CPU time spent in seconds.";
-    page.common("process_cpu", Kind::Counter, Unit::Seconds, help)
-        .value(report.processor_time.as_secs_f64());
+    page.standard_family("process_cpu", Kind::Counter, Unit::Seconds, help)
+        .value(report.cpu_time.as_secs_f64());
     let mut gauge = |name, unit, value: u64, help| {
-        page.common(name, Kind::Gauge, unit, help).value(value);
+        page.standard_family(name, Kind::Gauge, unit, help)
+            .value(value);
     };
     if let Some(open) = report.open_files {
         let help = "Number of open file descriptors.";
@@ -145,7 +146,7 @@ pub(super) fn render(page: &mut Page, report: &ProcessReport) {
     let (threads, help) = (usage.threads, "Number of OS threads in the process.");
     gauge("process_threads", Unit::Count, threads, help);
     let help = "Start time of the process since unix epoch in seconds.";
-    page.common("process_start_time", Kind::Gauge, Unit::Seconds, help)
+    page.standard_family("process_start_time", Kind::Gauge, Unit::Seconds, help)
         .value(usage.started);
 }
 

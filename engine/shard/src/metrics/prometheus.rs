@@ -138,8 +138,8 @@ fn logins(page: &mut Page, shards: &[ShardSnapshot]) {
     let help = "Client authentications, by mechanism and outcome.";
     let mut family = page.family("logins", Kind::Counter, Unit::Count, help);
     for shard in shards {
-        for ((mechanism, is_good), count) in shard.logins() {
-            let outcome = if *is_good { "accepted" } else { "refused" };
+        for ((mechanism, is_success), count) in shard.logins() {
+            let outcome = if *is_success { "accepted" } else { "refused" };
             let labels = format_args!(
                 "shard=\"{}\",mechanism=\"{mechanism}\",outcome=\"{outcome}\"",
                 shard.shard()
@@ -197,27 +197,31 @@ fn stages(page: &mut Page, shards: &[ShardSnapshot]) {
 }
 
 fn histogram(family: &mut Family<'_>, labels: &str, latency: &Latency) {
-    for (bound, below) in BOUNDS_NANOS.iter().zip(cumulative(latency)) {
+    for (bound, bucket_count) in BOUNDS_NANOS.iter().zip(cumulative(latency)) {
         let le = seconds(*bound);
-        family.part("_bucket", format_args!("{labels},le=\"{le}\""), below);
+        family.suffixed_sample(
+            "_bucket",
+            format_args!("{labels},le=\"{le}\""),
+            bucket_count,
+        );
     }
     let count = latency.histogram.len();
-    family.part("_bucket", format_args!("{labels},le=\"+Inf\""), count);
-    family.part("_count", format_args!("{labels}"), count);
-    family.part("_sum", format_args!("{labels}"), seconds(latency.sum_nanos));
+    family.suffixed_sample("_bucket", format_args!("{labels},le=\"+Inf\""), count);
+    family.suffixed_sample("_count", format_args!("{labels}"), count);
+    family.suffixed_sample("_sum", format_args!("{labels}"), seconds(latency.sum_nanos));
 }
 
 /// Returns the number of values at or below each bound, in one pass over the histogram.
 fn cumulative(latency: &Latency) -> [u64; BOUNDS_NANOS.len()] {
-    let mut below = [0; BOUNDS_NANOS.len()];
+    let mut counts = [0; BOUNDS_NANOS.len()];
     for value in latency.histogram.iter_recorded() {
         let bucket = BOUNDS_NANOS.partition_point(|bound| *bound < value.value_iterated_to());
-        if let Some(count) = below.get_mut(bucket) {
+        if let Some(count) = counts.get_mut(bucket) {
             *count += value.count_at_value();
         }
     }
     let mut sum = 0;
-    below.map(|count| {
+    counts.map(|count| {
         sum += count;
         sum
     })

@@ -1,6 +1,6 @@
 //! The slowest batches of the last minutes, with their per-stage latencies.
 //!
-//! The slowest [`KEPT_PER_MINUTE`] batches of each minute are retained for [`KEPT_MINUTES`] minutes.
+//! The slowest [`MAX_PER_MINUTE`] batches of each minute are retained for [`RETAINED_MINUTES`] minutes.
 //! A faster batch costs one comparison. The caller supplies the time, so an idle shard needs no
 //! timer and retains its entries.
 
@@ -15,10 +15,10 @@ use millrace_model::{LogId, Timestamp};
 use crate::trace::Trace;
 
 /// Number of batches retained per minute.
-pub(crate) const KEPT_PER_MINUTE: usize = 32;
+pub(crate) const MAX_PER_MINUTE: usize = 32;
 
 /// Number of minutes retained, in addition to the current one.
-pub(crate) const KEPT_MINUTES: usize = 10;
+pub(crate) const RETAINED_MINUTES: usize = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -74,8 +74,8 @@ impl SlowBatches {
             .back()
             .is_none_or(|(started_at, _)| is_over(started_at))
         {
-            minutes.push_back((now, Vec::with_capacity(KEPT_PER_MINUTE)));
-            if minutes.len() > KEPT_MINUTES + 1 {
+            minutes.push_back((now, Vec::with_capacity(MAX_PER_MINUTE)));
+            if minutes.len() > RETAINED_MINUTES + 1 {
                 minutes.pop_front();
             }
             self.bar.set(0);
@@ -83,25 +83,26 @@ impl SlowBatches {
         if total <= self.bar.get() {
             return;
         }
-        let (_, kept) = minutes.back_mut().expect("an entry was just created");
-        let index = kept.partition_point(|other| other.total() >= total);
-        kept.truncate(KEPT_PER_MINUTE - 1);
-        kept.insert(index, batch());
-        if kept.len() == KEPT_PER_MINUTE {
-            self.bar.set(kept[KEPT_PER_MINUTE - 1].total());
+        let (_, retained) = minutes.back_mut().expect("an entry was just created");
+        let index = retained.partition_point(|other| other.total() >= total);
+        retained.truncate(MAX_PER_MINUTE - 1);
+        retained.insert(index, batch());
+        if retained.len() == MAX_PER_MINUTE {
+            self.bar.set(retained[MAX_PER_MINUTE - 1].total());
         }
     }
 
     /// Returns the retained batches of the last minutes, slowest first.
-    pub(super) fn kept(&self, now: Instant) -> Vec<SlowBatch> {
+    pub(super) fn slowest(&self, now: Instant) -> Vec<SlowBatch> {
         let minutes = self.minutes.borrow();
-        let oldest = MINUTE * u32::try_from(KEPT_MINUTES + 1).expect("few");
+        let oldest = MINUTE * u32::try_from(RETAINED_MINUTES + 1).expect("few");
         let recent = minutes
             .iter()
             .filter(|(started_at, _)| now.saturating_duration_since(*started_at) < oldest);
-        let mut kept: Vec<SlowBatch> = recent.flat_map(|(_, batches)| batches).copied().collect();
-        kept.sort_by_key(|batch| std::cmp::Reverse(batch.total()));
-        kept
+        let mut slowest: Vec<SlowBatch> =
+            recent.flat_map(|(_, batches)| batches).copied().collect();
+        slowest.sort_by_key(|batch| std::cmp::Reverse(batch.total()));
+        slowest
     }
 }
 
@@ -125,15 +126,15 @@ mod tests {
     }
 
     fn totals(slow: &SlowBatches, now: Instant) -> Vec<u64> {
-        slow.kept(now).iter().map(SlowBatch::total).collect()
+        slow.slowest(now).iter().map(SlowBatch::total).collect()
     }
 
     #[test]
     fn the_slowest_of_a_minute_are_kept_in_any_arrival_order() {
         let (slow, start) = (SlowBatches::default(), Instant::now());
-        let mut all: Vec<u64> = (1..=1_000).collect();
-        fastrand::Rng::with_seed(3).shuffle(&mut all);
-        for nanos in all {
+        let mut latencies: Vec<u64> = (1..=1_000).collect();
+        fastrand::Rng::with_seed(3).shuffle(&mut latencies);
+        for nanos in latencies {
             slow.offer(start, nanos, || batch(nanos));
         }
         let slowest: Vec<u64> = (969..=1_000).rev().collect();

@@ -60,7 +60,7 @@ pub struct TooManyWatched;
 /// A shard's per-stage histograms, their snapshots and the watched topics.
 #[derive(Debug)]
 pub struct StageRecorder {
-    all: RefCell<Series>,
+    all_topics: RefCell<Series>,
     watched: RefCell<Vec<WatchedTopic>>,
     /// The latencies of Kafka requests by API, in order of first occurrence.
     requests: RefCell<Vec<(&'static str, Latency)>>,
@@ -104,7 +104,7 @@ impl Activity {
 impl StageRecorder {
     pub(super) fn new() -> Self {
         Self {
-            all: RefCell::new(Series::new(Latency::fine)),
+            all_topics: RefCell::new(Series::new(Latency::fine)),
             watched: RefCell::default(),
             requests: RefCell::default(),
             minutes: RefCell::default(),
@@ -123,7 +123,7 @@ impl StageRecorder {
     /// Applies `change` to the shard's series, and to the topic's if it is watched.
     #[inline]
     pub(super) fn update(&self, topic: TopicId, change: impl Fn(&mut Series)) {
-        change(&mut self.all.borrow_mut());
+        change(&mut self.all_topics.borrow_mut());
         self.in_minute.note();
         self.in_step.note();
         self.in_tick.note();
@@ -136,8 +136,8 @@ impl StageRecorder {
 
     pub(super) fn record_request(&self, api: &'static str, nanos: u64) {
         let mut requests = self.requests.borrow_mut();
-        let known = requests.iter().position(|(known, _)| *known == api);
-        let at = known.unwrap_or_else(|| {
+        let existing = requests.iter().position(|(existing, _)| *existing == api);
+        let at = existing.unwrap_or_else(|| {
             requests.push((api, Latency::coarse()));
             requests.len() - 1
         });
@@ -146,7 +146,7 @@ impl StageRecorder {
     }
 
     pub(super) fn all(&self) -> [Latency; Stage::COUNT] {
-        self.all.borrow().stages.clone()
+        self.all_topics.borrow().stages.clone()
     }
 
     /// Returns the latencies of Kafka requests since startup, by API.
@@ -214,7 +214,7 @@ impl StageRecorder {
             *copy = self.packed(at);
         }
         let breakdown = self.breakdown(None);
-        self.keep(Minute {
+        self.store_snapshot(Minute {
             at: now,
             stages,
             breakdown,
@@ -223,11 +223,11 @@ impl StageRecorder {
     }
 
     fn packed(&self, stage: usize) -> PackedLatency {
-        PackedLatency::from(&self.all.borrow().stages[stage])
+        PackedLatency::from(&self.all_topics.borrow().stages[stage])
     }
 
-    fn keep(&self, minute: Minute) {
-        self.forget_unwatched(minute.at);
+    fn store_snapshot(&self, minute: Minute) {
+        self.remove_expired_watches(minute.at);
         let mut minutes = self.minutes.borrow_mut();
         if minutes.len() == MAX_MINUTES {
             minutes.pop_front();
@@ -247,7 +247,7 @@ impl StageRecorder {
     pub(crate) fn close_step(&self) {
         let start_ms = self.step_ms.take().expect("the step was opened");
         self.in_step.is_fresh.set(false);
-        self.all.borrow_mut().history.close(start_ms);
+        self.all_topics.borrow_mut().history.close(start_ms);
         for watched in self.watched.borrow_mut().iter_mut() {
             watched.series.history.close(start_ms);
         }
@@ -255,12 +255,12 @@ impl StageRecorder {
 
     /// Starts or extends the recording of a topic. Returns how long it has been recorded so far.
     pub fn watch(&self, topic: TopicId, now: Instant) -> Result<Duration, TooManyWatched> {
-        self.forget_unwatched(now);
+        self.remove_expired_watches(now);
         let mut watched = self.watched.borrow_mut();
         let until = now + WATCH_TIME;
-        if let Some(known) = watched.iter_mut().find(|known| known.topic == topic) {
-            known.until = until;
-            return Ok(now.saturating_duration_since(known.since));
+        if let Some(entry) = watched.iter_mut().find(|entry| entry.topic == topic) {
+            entry.until = until;
+            return Ok(now.saturating_duration_since(entry.since));
         }
         if watched.len() == MAX_WATCHED_TOPICS {
             return Err(TooManyWatched);
@@ -277,15 +277,15 @@ impl StageRecorder {
     /// Reads the shard's series or a topic's. The result is empty for a topic that is not watched.
     fn read<T: Default>(&self, topic: Option<TopicId>, read: impl FnOnce(&Series) -> T) -> T {
         let Some(topic) = topic else {
-            return read(&self.all.borrow());
+            return read(&self.all_topics.borrow());
         };
         let watched = self.watched.borrow();
-        let known = watched.iter().find(|known| known.topic == topic);
-        known.map_or_else(T::default, |known| read(&known.series))
+        let entry = watched.iter().find(|entry| entry.topic == topic);
+        entry.map_or_else(T::default, |entry| read(&entry.series))
     }
 
-    fn forget_unwatched(&self, now: Instant) {
-        self.watched.borrow_mut().retain(|known| known.until > now);
+    fn remove_expired_watches(&self, now: Instant) {
+        self.watched.borrow_mut().retain(|entry| entry.until > now);
     }
 }
 
@@ -297,8 +297,8 @@ impl Minute {
 
     /// Returns a Kafka API's cumulative latencies at the time of the snapshot.
     pub fn request(&self, api: &str) -> Counts {
-        let known = self.requests.iter().find(|(known, _)| *known == api);
-        known.map_or_else(Counts::default, |(_, packed)| packed.into())
+        let entry = self.requests.iter().find(|(entry, _)| *entry == api);
+        entry.map_or_else(Counts::default, |(_, packed)| packed.into())
     }
 
     /// Returns a stage's cumulative latencies at the time of the snapshot.
@@ -314,9 +314,9 @@ mod tests {
 
     const TOPIC: TopicId = TopicId([7; 16]);
 
-    fn copy(recorder: &StageRecorder, now: Instant) {
+    fn snapshot(recorder: &StageRecorder, now: Instant) {
         recorder.in_minute.is_fresh.set(false);
-        recorder.keep(Minute {
+        recorder.store_snapshot(Minute {
             at: now,
             stages: std::array::from_fn(|at| recorder.packed(at)),
             breakdown: recorder.breakdown(None),
@@ -343,7 +343,7 @@ mod tests {
         let start = Instant::now();
         for minute in 0..20 {
             recorder.record(Stage::Device, TOPIC, 1_000 << minute);
-            copy(&recorder, start + minute * MINUTE);
+            snapshot(&recorder, start + minute * MINUTE);
         }
         let now = start + 19 * MINUTE + MINUTE / 2;
         let within = |window| {
@@ -369,7 +369,7 @@ mod tests {
         assert!(block_on(poll_once(recorder.fresh())).is_none());
         recorder.record(Stage::Ack, TOPIC, 1_000);
         assert!(block_on(poll_once(recorder.fresh())).is_some());
-        copy(&recorder, Instant::now());
+        snapshot(&recorder, Instant::now());
         assert!(block_on(poll_once(recorder.fresh())).is_none());
     }
 
@@ -392,7 +392,7 @@ mod tests {
         assert_eq!(recorder.watch(TOPIC, later), Ok(WATCH_TIME / 2));
         assert!(recorder.watch(one_more, start + WATCH_TIME).is_ok());
         assert_eq!(recorder.counts(Some(TOPIC), Stage::Ack).count(), 1);
-        copy(&recorder, later + WATCH_TIME);
+        snapshot(&recorder, later + WATCH_TIME);
         assert!(recorder.counts(Some(TOPIC), Stage::Ack).is_empty());
     }
 }

@@ -69,20 +69,20 @@ fn stores(page: &mut Page, stores: &[StoreEntry]) {
             );
         }
     }
-    let mut each = |name, unit, help, value: fn(&StoreEntry) -> u64| {
+    let mut per_store = |name, unit, help, value: fn(&StoreEntry) -> u64| {
         let mut family = page.family(name, Counter, unit, help);
         for it in stores {
             family.sample(format_args!("{}", labels(it)), value(it));
         }
     };
     let help = "Requests to an object store that failed.";
-    each("remote_errors", Count, help, |it| it.errors);
+    per_store("remote_errors", Count, help, |it| it.errors);
     let help = "Requests that an object store throttled.";
-    each("remote_throttled", Count, help, |it| it.throttled);
+    per_store("remote_throttled", Count, help, |it| it.throttled);
     let help = "Bytes written to an object store.";
-    each("remote_write", Bytes, help, |it| it.written_bytes);
+    per_store("remote_write", Bytes, help, |it| it.written_bytes);
     let help = "Bytes read from an object store.";
-    each("remote_read", Bytes, help, |it| it.read_bytes);
+    per_store("remote_read", Bytes, help, |it| it.read_bytes);
 }
 
 fn backlog(page: &mut Page, totals: &TieringTotals) {

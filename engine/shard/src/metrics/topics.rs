@@ -26,8 +26,11 @@ impl TopicTotals {
     }
 
     pub(crate) fn all(&self) -> Vec<(TopicId, Traffic)> {
-        let all = self.0.borrow();
-        all.iter().map(|(topic, it)| (*topic, it.get())).collect()
+        let topics = self.0.borrow();
+        topics
+            .iter()
+            .map(|(topic, it)| (*topic, it.get()))
+            .collect()
     }
 
     pub(crate) fn remove(&self, topic: TopicId) {

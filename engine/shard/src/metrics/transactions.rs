@@ -8,7 +8,7 @@ use super::exposition::{Kind, Page, escaped};
 
 /// A partition with an open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldBackPartition {
+pub struct BlockedPartition {
     /// The topic.
     pub topic: String,
     /// The partition.
@@ -21,11 +21,11 @@ pub struct HeldBackPartition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionsReport {
     /// The partitions, oldest transaction first.
-    pub held_back: Vec<HeldBackPartition>,
+    pub held_back: Vec<BlockedPartition>,
     /// Number of partitions left out of `held_back` because of the size limit.
     pub omitted: u64,
     /// Number of partitions whose oldest transaction has exceeded the maximum transaction timeout.
-    pub late: u64,
+    pub overdue: u64,
 }
 
 /// Writes the report.
@@ -46,5 +46,5 @@ pub(super) fn render(page: &mut Page, report: &TransactionsReport) {
     let help = "Partitions whose oldest transaction has been open for longer than transaction.max.timeout.ms plus five minutes.";
     let name = "late_transaction_partitions";
     page.family(name, Kind::Gauge, Unit::Count, help)
-        .value(report.late);
+        .value(report.overdue);
 }

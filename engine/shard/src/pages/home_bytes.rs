@@ -5,12 +5,12 @@
 //! executor.
 
 use bytes::Bytes;
-use millrace_runtime::{ExecutorId, place};
+use millrace_runtime::{ExecutorId, executor_id};
 
 /// A page that is used and dropped on the thread that created it.
-struct HomePage<P> {
+struct LocalPage<P> {
     page: Option<P>,
-    home: ExecutorId,
+    owner: ExecutorId,
 }
 
 // SAFETY: the page is accessed only by `as_ref`, which `Bytes::from_owner` calls once, in `share`,
@@ -21,17 +21,17 @@ struct HomePage<P> {
 // Quinn does not move it: the chunk is in the send buffer of a connection's state, which is dropped
 // by a handle of that connection, by its driver or by the endpoint. All of these are tasks and
 // values of this shard's executor.
-unsafe impl<P> Send for HomePage<P> {}
+unsafe impl<P> Send for LocalPage<P> {}
 
-impl<P: AsRef<[u8]>> AsRef<[u8]> for HomePage<P> {
+impl<P: AsRef<[u8]>> AsRef<[u8]> for LocalPage<P> {
     fn as_ref(&self) -> &[u8] {
         self.page.as_ref().expect("present until dropped").as_ref()
     }
 }
 
-impl<P> Drop for HomePage<P> {
+impl<P> Drop for LocalPage<P> {
     fn drop(&mut self) {
-        if place() != self.home {
+        if executor_id() != self.owner {
             // Unwinding would drop the page on the wrong thread.
             std::mem::forget(self.page.take());
             panic!("a page of one shard was dropped on another thread");
@@ -42,9 +42,9 @@ impl<P> Drop for HomePage<P> {
 /// Wraps `page` in reference-counted bytes. They must be dropped on this thread; on any other, the
 /// drop panics and leaks the page.
 pub fn share<P: AsRef<[u8]> + 'static>(page: P) -> Bytes {
-    Bytes::from_owner(HomePage {
+    Bytes::from_owner(LocalPage {
         page: Some(page),
-        home: place(),
+        owner: executor_id(),
     })
 }
 

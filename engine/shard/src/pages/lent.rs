@@ -14,11 +14,11 @@ use bytes::Bytes;
 use millrace_runtime::across;
 
 /// Smaller amounts are copied, because returning a loan costs a message and may wake a shard.
-const LEND_FROM: usize = 64 << 10;
+const MIN_LOAN_BYTES: usize = 64 << 10;
 
 /// Lends the pages of its shard.
 pub struct Lender {
-    home: flume::Sender<ReturningChunks>,
+    return_to: flume::Sender<ReturningChunks>,
 }
 
 /// The receiver of returned loans.
@@ -44,14 +44,14 @@ impl Drop for ReturningChunks {
 /// Chunks that are lent and returned together.
 struct Loan {
     chunks: Vec<Bytes>,
-    home: flume::Sender<ReturningChunks>,
+    return_to: flume::Sender<ReturningChunks>,
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
         let chunks = ReturningChunks(std::mem::take(&mut self.chunks));
         // The shard may have ended.
-        let _ = self.home.send(chunks);
+        let _ = self.return_to.send(chunks);
     }
 }
 
@@ -70,21 +70,21 @@ impl AsRef<[u8]> for LentChunk {
 impl Lender {
     /// Creates a lender and its receiver, which must be served on the same shard.
     pub fn new() -> (Self, Returned) {
-        let (home, returned) = flume::unbounded();
-        (Self { home }, Returned(returned))
+        let (return_to, returned) = flume::unbounded();
+        (Self { return_to }, Returned(returned))
     }
 
     /// Returns the same bytes in a form that any shard may hold and drop. Small amounts are copied.
     pub fn lend(&self, chunks: Vec<Bytes>) -> Vec<Bytes> {
         let len: usize = chunks.iter().map(Bytes::len).sum();
-        if len < LEND_FROM {
+        if len < MIN_LOAN_BYTES {
             return match len {
                 0 => Vec::new(),
                 _ => vec![Bytes::from(chunks.concat())],
             };
         }
-        let home = self.home.clone();
-        let loan = Arc::new(Loan { chunks, home });
+        let return_to = self.return_to.clone();
+        let loan = Arc::new(Loan { chunks, return_to });
         let lent = (0..loan.chunks.len()).map(|at| {
             let loan = Arc::clone(&loan);
             Bytes::from_owner(LentChunk { loan, at })
@@ -126,17 +126,17 @@ mod tests {
     #[test]
     fn a_lent_page_is_read_remotely_and_dropped_by_its_owner() {
         let (lender, returned) = Lender::new();
-        let (page, shared) = page(LEND_FROM);
+        let (page, shared) = page(MIN_LOAN_BYTES);
         let lent = lender.lend(vec![shared.slice(..100), shared]);
         assert_eq!(lent[1].as_ptr(), page.as_ptr());
         std::thread::spawn(move || {
-            let [part, all] = &lent[..] else {
+            let [part, full] = &lent[..] else {
                 panic!("as many as were lent")
             };
-            let rest = all.slice(1..);
+            let rest = full.slice(1..);
             assert_eq!((part.len(), rest[0]), (100, 5));
             drop(lent);
-            assert_eq!(rest.len(), LEND_FROM - 1);
+            assert_eq!(rest.len(), MIN_LOAN_BYTES - 1);
         })
         .join()
         .unwrap();
@@ -148,10 +148,10 @@ mod tests {
     #[test]
     fn small_chunks_are_copied_instead_of_lent() {
         let (lender, returned) = Lender::new();
-        let (page, shared) = page(LEND_FROM - 1);
+        let (page, shared) = page(MIN_LOAN_BYTES - 1);
         let lent = lender.lend(vec![shared.slice(..10), shared.slice(10..)]);
         drop(shared);
-        assert_eq!((lent.len(), lent[0].len()), (1, LEND_FROM - 1));
+        assert_eq!((lent.len(), lent[0].len()), (1, MIN_LOAN_BYTES - 1));
         assert_eq!(Rc::strong_count(&page), 1);
         assert!(returned.0.is_empty());
         assert!(lender.lend(Vec::new()).is_empty());
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn chunks_returned_to_an_ended_shard_are_leaked() {
         let (lender, returned) = Lender::new();
-        let ((early, first), (late, second)) = (page(LEND_FROM), page(LEND_FROM));
+        let ((early, first), (late, second)) = (page(MIN_LOAN_BYTES), page(MIN_LOAN_BYTES));
         let (first, second) = (lender.lend(vec![first]), lender.lend(vec![second]));
         std::thread::spawn(move || drop(first)).join().unwrap();
         drop((returned, lender));

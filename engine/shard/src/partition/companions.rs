@@ -28,7 +28,7 @@ impl SharingLogs {
     fn insert(&self, partition: &Partition) {
         let mut logs = self.0.borrow_mut();
         let is_new = logs
-            .insert(partition.id, Weak::clone(&partition.me))
+            .insert(partition.id, Weak::clone(&partition.weak_self))
             .is_none();
         // Prune only occasionally, to keep the amortized cost low.
         if is_new && logs.len().is_power_of_two() {
@@ -42,7 +42,7 @@ impl SharingLogs {
 }
 
 impl Partition {
-    /// Sets the companions of this log's topic. Must precede the [`Self::assigned`] call for the
+    /// Sets the companions of this log's topic. Must precede the [`Self::apply_assignment`] call for the
     /// same metadata image.
     pub(crate) fn set_companions(&self, companions: Companions) {
         if !is_planted(Planted::JoinWithOneLog) && self.companions.replace(companions) != companions
@@ -95,9 +95,9 @@ impl Partition {
     }
 
     fn joint_expansion(&self) -> Option<Expansion> {
-        let own = self.expansion()?;
+        let local = self.expansion()?;
         self.all_logs()
-            .try_fold(own, |joint, log| joint.intersect(&log?.expansion()?))
+            .try_fold(local, |joint, log| joint.intersect(&log?.expansion()?))
     }
 
     /// Returns each log of the partition, or `None` for one that is not open.

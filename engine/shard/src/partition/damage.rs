@@ -25,7 +25,7 @@ use millrace_replication::partition::Proposal;
 use millrace_runtime::{Class, spawn};
 use millrace_storage::{ReadError, ReplicaSource};
 
-use super::{Partition, PartitionLog, Remedy};
+use super::{Partition, PartitionLog, RepairAction};
 
 /// Skips the damaged parts of a log that `source` lacks too, and logs the lost offsets.
 #[boxed]
@@ -52,22 +52,26 @@ pub async fn skip_damage(name: &str, log: &PartitionLog, source: Option<&dyn Rep
 impl Partition {
     /// Returns whether damage forces this replica to give up its role. A leader that can skip
     /// damage found at run time keeps leading.
-    pub(super) fn has_to_leave(&self) -> bool {
-        self.log.has_damage() && (self.repair.remedy() != Remedy::Skip || self.is_damaged())
+    pub(super) fn must_resign(&self) -> bool {
+        self.log.has_damage() && (self.repair.action() != RepairAction::Skip || self.is_damaged())
     }
 
     /// Returns whether the repair waits for the shard to give up this replica's eligibility.
     pub(crate) fn awaits_withdrawal(&self) -> bool {
-        self.log.has_damage() && self.repair.remedy() == Remedy::Withdraw && !self.wants_rebuild()
+        self.log.has_damage()
+            && self.repair.action() == RepairAction::Withdraw
+            && !self.should_rebuild()
     }
 
     /// Returns whether this is a repaired leader that can neither resume its epoch nor resign.
     pub(crate) fn awaits_new_epoch(&self) -> bool {
-        self.is_stranded() && self.role.is_named() && self.repair.remedy() == Remedy::Skip
+        self.is_stopped_after_repair()
+            && self.role.is_assigned_leader()
+            && self.repair.action() == RepairAction::Skip
     }
 
     /// Returns whether the log is repaired while its state machine is still stopped.
-    fn is_stranded(&self) -> bool {
+    fn is_stopped_after_repair(&self) -> bool {
         self.role.has_failed() && !self.log.is_latched() && !self.log.has_damage()
     }
 
@@ -83,23 +87,23 @@ impl Partition {
         self.record_problem();
         // First let the state machine give up its role, if necessary.
         self.settle();
-        if self.wants_rebuild() {
+        if self.should_rebuild() {
             return self.start_rebuild();
         }
-        match self.repair.remedy() {
+        match self.repair.action() {
             // Wait for the metadata to show that this replica has left.
-            Remedy::Leave => return,
-            Remedy::Withdraw => return (self.context.withdraw)(self.id),
-            Remedy::Skip | Remedy::Copy => {}
+            RepairAction::LeaveIsr => return,
+            RepairAction::Withdraw => return (self.context.withdraw)(self.id),
+            RepairAction::Skip | RepairAction::Copy => {}
         }
         if self.awaits_other_copy() {
             if !self.log.is_latched() {
-                self.repaired();
+                self.restart_after_repair();
                 self.settle();
             }
             return;
         }
-        let Some(partition) = self.me.upgrade().filter(|_| self.repair.begin()) else {
+        let Some(partition) = self.weak_self.upgrade().filter(|_| self.repair.begin()) else {
             return;
         };
         let task = async move {
@@ -111,7 +115,7 @@ impl Partition {
     }
 
     fn start_rebuild(&self) {
-        let Some(partition) = self.me.upgrade().filter(|_| self.repair.begin()) else {
+        let Some(partition) = self.weak_self.upgrade().filter(|_| self.repair.begin()) else {
             return;
         };
         let rebuilding = async move {
@@ -121,7 +125,7 @@ impl Partition {
             partition.record_problem();
             partition.settle();
             partition.write();
-            partition.record_held();
+            partition.queue_if_journaled();
         };
         spawn(Class::CatchUp, named(Work::OpenLog.on(self.id), rebuilding)).detach();
     }
@@ -130,7 +134,7 @@ impl Partition {
     fn resume_repaired(&self) {
         let is_busy = self.repair.is_running() || self.role.is_truncating();
         if self.role.has_failed() && !is_busy && !self.log.is_latched() {
-            self.repaired();
+            self.restart_after_repair();
             self.record_problem();
             self.settle();
         }
@@ -139,7 +143,7 @@ impl Partition {
     /// Returns whether skipping is deferred because an out-of-sync replica may have the records.
     fn awaits_other_copy(&self) -> bool {
         let is_lost = self.repair.failed_rebuild.get().is_some() && self.repair.is_lost.get();
-        self.repair.remedy() == Remedy::Skip
+        self.repair.action() == RepairAction::Skip
             && !is_lost
             && match self.is_damaged() {
                 true => self.repair.handover.borrow().is_possible(),
@@ -159,8 +163,9 @@ impl Partition {
 
     fn own_proposal(&self, epoch: BrokerEpoch) -> Option<Proposal> {
         // A repaired leader that cannot resume its epoch also needs a successor.
-        let wants_successor = self.is_stranded() || self.is_damaged() && self.awaits_other_copy();
-        if !wants_successor {
+        let needs_successor =
+            self.is_stopped_after_repair() || self.is_damaged() && self.awaits_other_copy();
+        if !needs_successor {
             return None;
         }
         self.repair
@@ -171,20 +176,20 @@ impl Partition {
 
     /// Records that a follower requested the damaged records, which shows that it has no copy of
     /// them.
-    pub(crate) fn lacks_damaged(&self, follower: BrokerId) {
-        self.repair.lacks_copy(follower);
+    pub(crate) fn record_missing_copy(&self, follower: BrokerId) {
+        self.repair.record_missing_copy(follower);
         self.repair_if_damaged();
     }
 
     async fn repair_damage(&self) {
-        match self.repair.remedy() {
-            Remedy::Leave | Remedy::Withdraw => return,
-            Remedy::Skip if self.awaits_other_copy() => {}
-            Remedy::Skip => {
+        match self.repair.action() {
+            RepairAction::LeaveIsr | RepairAction::Withdraw => return,
+            RepairAction::Skip if self.awaits_other_copy() => {}
+            RepairAction::Skip => {
                 let sources = self.sources();
                 skip_damage(self.name(), &self.log, sources.as_ref().map(|it| it as _)).await;
             }
-            Remedy::Copy => match self.cut_damage().await {
+            RepairAction::Copy => match self.cut_damage().await {
                 Ok(()) => millrace_log::warn!(
                     partition = self.name(),
                     from = self.log.accepted_end().0,
@@ -200,7 +205,7 @@ impl Partition {
         }
         if !self.log.is_latched() {
             self.memory.release_all();
-            self.repaired();
+            self.restart_after_repair();
         }
         self.record_problem();
         self.settle();
@@ -217,13 +222,13 @@ impl Partition {
 
     /// Returns whether `offset` is in a range of lost records.
     pub fn is_lost_at(&self, offset: Offset) -> bool {
-        self.log.lost_at(offset).is_some()
+        self.log.lost_range_at(offset).is_some()
     }
 
     /// Returns whether to notify a consumer that the records at `offset` are lost. Each `reader` is
     /// notified once; its next request skips them.
     pub fn should_report_loss(&self, offset: Offset, reader: u64) -> bool {
-        let Some(lost) = self.log.lost_at(offset) else {
+        let Some(lost) = self.log.lost_range_at(offset) else {
             return false;
         };
         self.reports.record_loss(lost.from, reader)
@@ -255,9 +260,9 @@ mod tests {
 
     #[test]
     fn the_reader_id_is_stable_across_reconnects() {
-        let of = |context, id| reader_id(IpAddr::from([127, 0, 0, context]), id);
-        assert_eq!(of(1, Some("a")), of(1, Some("a")));
-        assert_ne!(of(1, Some("a")), of(2, Some("a")));
-        assert_ne!(of(1, Some("a")), of(1, None));
+        let id_of = |context, id| reader_id(IpAddr::from([127, 0, 0, context]), id);
+        assert_eq!(id_of(1, Some("a")), id_of(1, Some("a")));
+        assert_ne!(id_of(1, Some("a")), id_of(2, Some("a")));
+        assert_ne!(id_of(1, Some("a")), id_of(1, None));
     }
 }

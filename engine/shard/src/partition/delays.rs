@@ -12,7 +12,7 @@ use millrace_model::{Companion, ErrorCode, LogId, Offset, TopicSettings};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 
-use super::records::MAX_NAMED;
+use super::records::MAX_LISTED_RECORDS;
 use super::{BatchInput, BatchRejection, Partition};
 use crate::clock;
 
@@ -45,7 +45,7 @@ impl Partition {
     /// # Errors
     /// This broker is not the leader, or the log rejects appends.
     pub fn append_copy(&self, batch: Bytes) -> Result<Offset, Rejection> {
-        self.check_leads()?;
+        self.check_leader()?;
         self.fail_rolled_back();
         let appended = self.log.append_copy(clock::timestamp(), &[batch]);
         let appended = appended.map_err(|error| self.rejection(error.code(), error))?;
@@ -59,7 +59,7 @@ impl Partition {
     pub fn set_checkpointed_end(&self, end: Offset) {
         if let Some(delays) = &self.delays {
             delays.checkpointed_end.set(end);
-            self.bound_cleanup();
+            self.set_cleanup_limits();
             self.log.notify();
         }
     }
@@ -108,7 +108,7 @@ impl Partition {
 
     /// Returns the offset from which records and tombstones must be kept for their cursor.
     /// Compaction removes other records only for a later one, whose batch has a later cursor.
-    pub(super) fn cursor_kept_from(&self, high_watermark: Offset) -> Offset {
+    pub(super) fn cursor_retention_start(&self, high_watermark: Offset) -> Offset {
         match self
             .delays
             .as_ref()
@@ -116,7 +116,7 @@ impl Partition {
         {
             None => Offset(u64::MAX),
             // A follower reads no checkpoints, and is never truncated below this record.
-            Some(_) if self.follows() => Offset(high_watermark.0.saturating_sub(1)),
+            Some(_) if self.is_follower() => Offset(high_watermark.0.saturating_sub(1)),
             Some(delays) => delays.checkpointed_end.get(),
         }
     }
@@ -124,18 +124,18 @@ impl Partition {
     /// Waits until no cursor before `end` is needed.
     pub(super) async fn cursor_released(&self, end: Offset) -> Result<(), Rejection> {
         let released = async {
-            while self.cursor_kept_from(end) < end {
+            while self.cursor_retention_start(end) < end {
                 self.log.changed().await;
-                self.check_leads()?;
+                self.check_leader()?;
             }
             Ok(())
         };
-        let late = async {
+        let timeout = async {
             sleep(CHECKPOINT_WAIT).await;
             let reason = "delayed delivery has not checkpointed these records yet";
             Err(self.rejection(ErrorCode::RequestTimedOut, reason))
         };
-        or(released, late).await
+        or(released, timeout).await
     }
 }
 
@@ -151,8 +151,8 @@ pub(super) fn check_delays(batch: &Unpacked<'_>, max_ms: u64) -> Result<(), Batc
             );
             return Err(Rejection::new(ErrorCode::MessageTooLarge, message).into());
         }
-        if let Err(error) = Delay::of(&record).and_then(|delay| delay.check(now, max_ms))
-            && records.len() < MAX_NAMED
+        if let Err(error) = Delay::from_headers(&record).and_then(|delay| delay.check(now, max_ms))
+            && records.len() < MAX_LISTED_RECORDS
         {
             let what = error.to_string();
             records.push(RecordFault { index, what });

@@ -20,7 +20,7 @@ impl Partition {
         self: &Rc<Self>,
         before: Option<Offset>,
     ) -> Result<Offset, Rejection> {
-        self.check_leads()?;
+        self.check_leader()?;
         if !self.log.settings().cleanup_policy.deletes() {
             let name = self.name();
             let message =

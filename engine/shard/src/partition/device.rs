@@ -50,7 +50,7 @@ impl DeviceWatch {
 
 impl Writes<'_> {
     /// Records that the log has written up to `end`. Returns whether the offset has changed.
-    pub(super) fn reached(&self, end: Offset) -> bool {
+    pub(super) fn record_written(&self, end: Offset) -> bool {
         let (before, since) = self.written.get();
         if before != end {
             let now = millrace_runtime::now();

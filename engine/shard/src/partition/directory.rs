@@ -34,7 +34,7 @@ pub struct Directory {
     pub(crate) journaling: Rc<Journaling>,
     pub(crate) device: DeviceWatch,
     pub(super) full_files: FullFiles,
-    pub(crate) intake: Cell<Intake>,
+    pub(crate) admission: Cell<Admission>,
     /// Whether the disk has recently stopped completing operations.
     pub(crate) is_stalled: Cell<bool>,
     /// The stored high watermarks, which the first opening of a log loads.
@@ -49,7 +49,7 @@ pub struct Directory {
 
 /// The batches that a directory accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Intake {
+pub(crate) enum Admission {
     /// All.
     Open,
     /// The disk is slow or stalled: only while half of the shard's budget is free.
@@ -72,7 +72,7 @@ impl Directory {
             journaling: Rc::new(journaling),
             device: DeviceWatch::new(spinner),
             full_files,
-            intake: Cell::new(Intake::Open),
+            admission: Cell::new(Admission::Open),
             is_stalled: Cell::new(false),
             high_watermarks: RefCell::default(),
             high_watermarks_changed: Cell::new(false),
@@ -155,11 +155,11 @@ impl Directory {
 
     /// Returns whether the directory accepts data that holds memory of `budget`.
     pub(super) fn accepts_within(&self, log: &PartitionLog, budget: &MemoryBudget) -> bool {
-        match self.intake.get() {
-            Intake::Open => true,
+        match self.admission.get() {
+            Admission::Open => true,
             // An idle log takes one batch, so that load on other disks cannot starve it.
-            Intake::Limited => budget.used() <= budget.limit() / 2 || !log.has_volatile(),
-            Intake::Closed => false,
+            Admission::Limited => budget.used() <= budget.limit() / 2 || !log.has_volatile(),
+            Admission::Closed => false,
         }
     }
 }

@@ -65,7 +65,7 @@ impl Server {
             };
             if let Some(partition) = next.upgrade() {
                 partition.is_dirty.set(false);
-                partition.follow_journal();
+                partition.settle_journaled();
                 partition.notify_watchers();
             }
             time_slice.proceed().await;
@@ -84,7 +84,7 @@ impl Partition {
     pub(super) fn log_changed(&self) {
         let is_awaited = self.member.is_waiting() || !self.watchers.is_empty();
         if is_awaited && !self.is_dirty.replace(true) {
-            self.context.dirty.add(Weak::clone(&self.me));
+            self.context.dirty.add(Weak::clone(&self.weak_self));
         }
     }
 }

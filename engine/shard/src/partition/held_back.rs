@@ -13,7 +13,7 @@ use crate::clock;
 
 /// Time allowed for a transaction to end after its timeout. Kafka waits as long before it reports a
 /// transaction as late.
-const GRACE: Duration = Duration::from_secs(5 * 60);
+const GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// The oldest open transaction of a partition, which holds back the last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,17 +49,18 @@ impl Partition {
         let producer = self.log.oldest_transaction()?;
         let start = producer.transaction_start?;
         let since = self.appended_at(start, &producer).await;
-        let longest = i64::try_from((max_timeout + GRACE).as_millis()).unwrap_or(i64::MAX);
-        let held_back = BlockingTransaction {
+        let max_age_ms =
+            i64::try_from((max_timeout + GRACE_PERIOD).as_millis()).unwrap_or(i64::MAX);
+        let blocking = BlockingTransaction {
             producer: producer.id,
             epoch: producer.epoch,
             start,
             stable_end,
             high_watermark,
             since,
-            is_late: clock::timestamp().0.saturating_sub(since.0) > longest,
+            is_late: clock::timestamp().0.saturating_sub(since.0) > max_age_ms,
         };
-        if held_back.is_late && self.reports.record_late_transaction(start) {
+        if blocking.is_late && self.reports.record_late_transaction(start) {
             millrace_log::warn!(
                 partition = self.name(),
                 producer = producer.id.0,
@@ -67,7 +68,7 @@ impl Partition {
                 "a transaction has exceeded the maximum timeout and blocks read_committed consumers; `millctl transactions hanging` shows its producer"
             );
         }
-        Some(held_back)
+        Some(blocking)
     }
 
     /// Returns the append time of a transaction's first batch. If that batch has been deleted,

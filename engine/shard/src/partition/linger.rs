@@ -15,19 +15,19 @@ use super::Partition;
 use crate::clock;
 
 /// Delayed writes may hold the shard's memory budget divided by this.
-const PART_OF_MEMORY: usize = 4;
+const MEMORY_DIVISOR: usize = 4;
 
 /// One partition's part of the bytes in a shard's delayed writes.
 struct DelayedBytes<'a> {
     total: &'a Cell<usize>,
-    own: usize,
+    bytes: usize,
 }
 
 impl DelayedBytes<'_> {
     /// Sets the partition's part and returns the total.
-    fn set(&mut self, own: usize) -> usize {
-        self.total.set(self.total.get() - self.own + own);
-        self.own = own;
+    fn set(&mut self, bytes: usize) -> usize {
+        self.total.set(self.total.get() - self.bytes + bytes);
+        self.bytes = bytes;
         self.total.get()
     }
 }
@@ -58,9 +58,9 @@ impl Partition {
     }
 
     async fn settle_while_delayed(&self, end: Offset) {
-        let limit = self.context.budget.limit() / PART_OF_MEMORY;
+        let limit = self.context.budget.limit() / MEMORY_DIVISOR;
         let total = &self.context.delayed_bytes;
-        let mut bytes = DelayedBytes { total, own: 0 };
+        let mut bytes = DelayedBytes { total, bytes: 0 };
         while self.log.written_end() < end
             && self.log.may_delay_write()
             && bytes.set(self.log.pending_bytes() + BLOCK_LEN) <= limit

@@ -1,7 +1,7 @@
 //! A partition on this shard: its log, this broker's replica role, and the appended frames whose
 //! producers await a response.
 //!
-//! The metadata assigns the role ([`Partition::assigned`]); until then the partition serves no
+//! The metadata assigns the role ([`Partition::apply_assignment`]); until then the partition serves no
 //! requests. The `Replica` state machine of `millrace-replication` makes the decisions, and `role`
 //! drives it and carries out its effects.
 //!
@@ -71,7 +71,7 @@ use confirmation::Confirmation;
 pub use damage::{partition_name, reader_id, skip_damage};
 use delays::DelayState;
 pub use device::DeviceWatch;
-pub(crate) use directory::Intake;
+pub(crate) use directory::Admission;
 pub use directory::{Directory, DirectoryParts};
 use frame_memory::FrameMemory;
 pub use held_back::BlockingTransaction;
@@ -85,7 +85,7 @@ pub use remote::{
 };
 pub(crate) use remote::{PendingCheck, RemoteStores};
 use remote::{RemoteLog, Source};
-pub use repair::Remedy;
+pub use repair::RepairAction;
 use repair::RepairState;
 use report_filter::ReportFilter;
 pub(crate) use role::BucketEnd;
@@ -96,7 +96,7 @@ pub use stats::ProducedTotals;
 use tier_status::UploadLink;
 pub use tier_status::{BacklogCause, Tier, TierStatus};
 pub(crate) use tier_status::{Comparison, StoreRepair, UploadProgress};
-use waiting::{Unsettled, Waiting};
+use waiting::{PendingAcks, Unsettled};
 pub use watchers::Watcher;
 use watchers::Watchers;
 use writer::WriterState;
@@ -112,7 +112,7 @@ pub struct Partition {
     log: PartitionLog,
     directory: RefCell<Rc<Directory>>,
     /// A reference to itself, for spawned tasks.
-    me: Weak<Self>,
+    weak_self: Weak<Self>,
     role: RoleState,
     /// Only the visible log and the waiting log of a topic with delayed delivery have this.
     delays: Option<Box<DelayState>>,
@@ -124,7 +124,7 @@ pub struct Partition {
     is_mirror: Cell<bool>,
     /// The companions of this log's topic.
     companions: Cell<Companions>,
-    waiting: Waiting,
+    waiting: PendingAcks,
     memory: FrameMemory,
     writer: WriterState,
     repair: RepairState,
@@ -226,7 +226,7 @@ pub fn checked(
 
 /// Returns the error of a new leader that does not know the high watermark yet; see
 /// [`Partition::visible_end`].
-pub fn end_unknown() -> Rejection {
+pub fn high_watermark_unknown() -> Rejection {
     let message = "the new leader does not know the high watermark yet";
     Rejection::new(ErrorCode::OffsetNotAvailable, message)
 }
@@ -242,10 +242,10 @@ impl Partition {
         let readable = log.readable_end();
         let name = context.name_of(id);
         log.set_name(&name);
-        let partition = Rc::new_cyclic(|me| Self {
+        let partition = Rc::new_cyclic(|weak_self| Self {
             id,
             name,
-            me: Weak::clone(me),
+            weak_self: Weak::clone(weak_self),
             role: RoleState::new(log.log_start()),
             delays: DelayState::of(id, &log.settings()),
             remote: OnceCell::new(),
@@ -254,7 +254,7 @@ impl Partition {
             log,
             directory: RefCell::new(directory),
             companions: Cell::default(),
-            waiting: Waiting::default(),
+            waiting: PendingAcks::default(),
             memory: FrameMemory::default(),
             writer: WriterState::default(),
             repair: RepairState::new(),
@@ -275,7 +275,7 @@ impl Partition {
             }
         });
         if partition.delays.is_some() {
-            partition.bound_cleanup();
+            partition.set_cleanup_limits();
         }
         context.dirty.start();
         partition
@@ -329,7 +329,7 @@ impl Partition {
 
     /// Counts the data sent to a consumer in the metrics.
     pub fn count_consumed(&self, run: &crate::pages::Run) {
-        self.stats.consumed(run, self.follows());
+        self.stats.consumed(run, self.is_follower());
     }
 
     /// Returns the bytes sent to consumers since the partition was opened.
@@ -338,20 +338,20 @@ impl Partition {
     }
 
     /// Returns the totals produced since the partition was opened.
-    pub fn taken(&self) -> ProducedTotals {
+    pub fn produced_totals(&self) -> ProducedTotals {
         self.stats.produced()
     }
 
     /// Returns whether recovery found acknowledged data to be damaged.
     pub fn is_damaged(&self) -> bool {
-        matches!(self.log.latched(), Some(Latch::Damaged { .. }))
+        matches!(self.log.latch_reason(), Some(Latch::Damaged { .. }))
     }
 
     /// Returns the end offset to advertise to consumers: the high watermark, or one past it if
     /// acknowledged data after it is damaged. A consumer that reads to the end then reaches the
     /// damage and gets an error, instead of stopping silently before it. For `None`, see
     /// [`Self::visible_end`].
-    pub fn promised_end(&self) -> Option<Offset> {
+    pub fn advertised_end(&self) -> Option<Offset> {
         if self.is_damaged() {
             return Some(self.high_watermark().plus(1));
         }
@@ -382,23 +382,23 @@ impl Partition {
     }
 
     /// Returns the reason why the partition was closed, if it was.
-    pub fn ended_with(&self) -> Option<ErrorCode> {
+    pub fn close_reason(&self) -> Option<ErrorCode> {
         self.ended.raised()
     }
 
     /// Closes the partition for all users. Produce requests that still wait fail, because no
     /// further replica progress will arrive.
     pub fn end(&self, reason: ErrorCode) {
-        if is_planted(Planted::UntoldWaiters) {
+        if is_planted(Planted::UnnotifiedWaiters) {
             self.ended.raise(reason);
-            return self.leave();
+            return self.end_sessions();
         }
         self.settle();
         self.ended.raise(reason);
         for acks in [Acks::All, Acks::Leader] {
             self.lose(acks, Offset::ZERO, reason);
         }
-        self.leave();
+        self.end_sessions();
         self.context.problems.note(
             self.id,
             None,
@@ -420,7 +420,7 @@ impl Partition {
     /// backpressure that limits producers to the device's speed.
     pub async fn room(&self, len: usize) {
         while !self.log.has_room(len)
-            && self.ended_with().is_none()
+            && self.close_reason().is_none()
             && self.directory.borrow().accepts_produced(&self.log)
         {
             let changed = self.log.changed();
@@ -436,13 +436,14 @@ impl Partition {
     /// # Errors
     /// The reason why the batch is rejected.
     pub fn append(self: &Rc<Self>, produced: ProducedBatch<'_>) -> Result<(), Rejection> {
-        let (sent, turn) = (produced.sent, produced.turn);
+        let (sent, dequeued_at) = (produced.sent, produced.turn);
         let mut trace = Trace::begin(sent.batch_len(), produced.reception);
         self.stats
-            .spent(&mut trace, Stage::Queue, turn - produced.received_at);
+            .spent(&mut trace, Stage::Queue, dequeued_at - produced.received_at);
         let result = self.take(sent, produced.acks);
         let appended = millrace_runtime::now();
-        self.stats.spent(&mut trace, Stage::Append, appended - turn);
+        self.stats
+            .spent(&mut trace, Stage::Append, appended - dequeued_at);
         let stored = result.inspect_err(|rejection| self.stats.rejected(rejection.code))?;
         for memory in [produced.memory, produced.growth].into_iter().flatten() {
             self.memory.hold(stored.next_offset, memory);
@@ -460,11 +461,11 @@ impl Partition {
 
     fn take(&self, sent: BatchInput<'_>, acks: Acks) -> Result<Appended, Rejection> {
         self.fail_rolled_back();
-        self.check_turn(|| sent.stamp())
+        self.check_order(|| sent.stamp())
             .map_err(|code| Rejection::new(code, "an earlier batch was rejected"))?;
         let admitted = self.admit(acks);
         let admitted = admitted.map_err(|code| Rejection::new(code, not_admitted(code)));
-        let taken = admitted.and_then(|()| {
+        let result = admitted.and_then(|()| {
             if !self.directory.borrow().accepts_produced(&self.log) {
                 return Err(self
                     .directory()
@@ -511,12 +512,12 @@ impl Partition {
                 appended => Ok(appended),
             }
         });
-        taken.inspect_err(|rejection| {
+        result.inspect_err(|rejection| {
             // A Kafka batch that finds no room is kept by the caller and retried. A rejected frame
             // goes back to its producer.
-            let is_kept = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
+            let stays_queued = matches!(sent, BatchInput::Batch(_) | BatchInput::InTransaction(..))
                 && rejection.code == ErrorCode::ThrottlingQuotaExceeded;
-            if !is_kept {
+            if !stays_queued {
                 self.record_rejected(|| sent.stamp(), rejection.code);
             }
         })
@@ -584,7 +585,7 @@ impl Partition {
     /// Schedules a wake-up for the log's next deadline, which may have moved earlier.
     fn record_deadline(&self) {
         if let Some(deadline) = self.log.next_deadline() {
-            self.context.wake_for(self.id, deadline);
+            self.context.schedule_maintenance(self.id, deadline);
         }
     }
 

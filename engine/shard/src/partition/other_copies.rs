@@ -24,22 +24,36 @@ pub(super) struct OtherCopies {
 impl OtherCopies {
     /// Updates the replicas from the metadata. If none is eligible, the partition accepts writes
     /// and no replica is awaited.
-    pub(super) fn assign(&mut self, me: BrokerId, replicas: &[BrokerId], eligible: &[BrokerId]) {
+    pub(super) fn assign(
+        &mut self,
+        local_id: BrokerId,
+        replicas: &[BrokerId],
+        eligible: &[BrokerId],
+    ) {
         eligible.clone_into(&mut self.eligible);
         self.others.clear();
         if eligible.is_empty() {
             self.since = None;
             return;
         }
-        let others = replicas.iter().filter(|id| **id != me);
+        let others = replicas.iter().filter(|id| **id != local_id);
         self.others.extend(others);
     }
 
     /// Awaits replicas that may have given up their eligibility because of damage elsewhere in
     /// their logs. The partition commits nothing without them.
-    pub(super) fn assign_withdrawn(&mut self, me: BrokerId, replicas: &[BrokerId], now: Instant) {
+    pub(super) fn assign_withdrawn(
+        &mut self,
+        local_id: BrokerId,
+        replicas: &[BrokerId],
+        now: Instant,
+    ) {
         self.eligible.clear();
-        self.others = replicas.iter().copied().filter(|id| *id != me).collect();
+        self.others = replicas
+            .iter()
+            .copied()
+            .filter(|id| *id != local_id)
+            .collect();
         self.since.get_or_insert(now);
     }
 
@@ -62,19 +76,19 @@ impl OtherCopies {
 mod tests {
     use super::*;
 
-    const ALL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
+    const REPLICAS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
     #[test]
     fn only_eligible_replicas_are_awaited_indefinitely() {
         let (mut copies, now) = (OtherCopies::default(), Instant::now());
-        copies.assign(ALL[0], &ALL, &[]);
+        copies.assign(REPLICAS[0], &REPLICAS, &[]);
         assert!(!copies.is_awaited(now));
-        copies.assign(ALL[0], &ALL, &[ALL[1]]);
+        copies.assign(REPLICAS[0], &REPLICAS, &[REPLICAS[1]]);
         assert!(copies.is_awaited(now + 100 * RESTART_TIMEOUT));
-        copies.lacks(ALL[1], now);
+        copies.lacks(REPLICAS[1], now);
         assert!(copies.is_awaited(now + RESTART_TIMEOUT / 2));
         assert!(!copies.is_awaited(now + RESTART_TIMEOUT));
-        copies.lacks(ALL[2], now);
+        copies.lacks(REPLICAS[2], now);
         assert!(!copies.is_awaited(now));
     }
 }

@@ -60,9 +60,9 @@ pub struct ProblemReport {
 /// The current problems of a shard's logs.
 #[derive(Default)]
 pub struct LogProblems {
-    known: RefCell<BTreeMap<LogId, ProblemEntry>>,
+    by_log: RefCell<BTreeMap<LogId, ProblemEntry>>,
     /// Whether a log has found the disk full since retention last checked.
-    filled: Cell<bool>,
+    has_filled_disk: Cell<bool>,
 }
 
 struct ProblemEntry {
@@ -77,11 +77,11 @@ struct ProblemEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemChange {
     /// No change.
-    Nothing,
+    Unchanged,
     /// A problem has started, or has replaced one of another kind.
-    Begins(ProblemKind),
+    Started(ProblemKind),
     /// The problem has ended.
-    Ends(ProblemKind),
+    Ended(ProblemKind),
 }
 
 impl LogProblems {
@@ -93,33 +93,34 @@ impl LogProblems {
         full_files: &FullFiles,
         now: Timestamp,
     ) -> ProblemChange {
-        let mut known = self.known.borrow_mut();
+        let mut by_log = self.by_log.borrow_mut();
         let Some(problem) = problem else {
-            return match known.remove(&log) {
-                Some(before) => ProblemChange::Ends(before.kind),
-                None => ProblemChange::Nothing,
+            return match by_log.remove(&log) {
+                Some(before) => ProblemChange::Ended(before.kind),
+                None => ProblemChange::Unchanged,
             };
         };
         let kind = ProblemKind::of(problem);
-        let what = match log.companion_kind() {
+        let description = match log.companion_kind() {
             Some(companion) => format!("in the {} log: {problem}", companion.suffix()).into(),
             None => problem.to_string().into(),
         };
-        let before = known.get(&log).filter(|before| before.kind == kind);
+        let before = by_log.get(&log).filter(|before| before.kind == kind);
         let since = before.map_or(now, |before| before.since);
         let is_full = before.is_none() && kind == ProblemKind::DiskFull;
-        self.filled.set(self.filled.get() || is_full);
+        self.has_filled_disk
+            .set(self.has_filled_disk.get() || is_full);
         let change = match before {
-            Some(_) => ProblemChange::Nothing,
-            None => ProblemChange::Begins(kind),
+            Some(_) => ProblemChange::Unchanged,
+            None => ProblemChange::Started(kind),
         };
         let _full = (kind == ProblemKind::DiskFull).then(|| full_files.add());
-        known.insert(
+        by_log.insert(
             log,
             ProblemEntry {
                 kind,
                 since,
-                what,
+                what: description,
                 _full,
             },
         );
@@ -127,35 +128,35 @@ impl LogProblems {
     }
 
     /// Returns whether a log has found the disk full since the last call.
-    pub(crate) fn has_filled_up(&self) -> bool {
-        self.filled.take()
+    pub(crate) fn take_disk_full(&self) -> bool {
+        self.has_filled_disk.take()
     }
 
     /// Returns whether the log has a problem.
     pub fn has(&self, log: LogId) -> bool {
-        self.known.borrow().contains_key(&log)
+        self.by_log.borrow().contains_key(&log)
     }
 }
 
 impl LogProblems {
     /// Returns a description of the log's problem, if any.
     pub fn of(&self, log: LogId) -> Option<String> {
-        let known = self.known.borrow();
-        known.get(&log).map(|known| known.what.to_string())
+        let by_log = self.by_log.borrow();
+        by_log.get(&log).map(|by_log| by_log.what.to_string())
     }
 
     /// Returns all problems with their topic names, ordered by log ID.
     pub fn all(&self, name_of: impl Fn(TopicId) -> Arc<str>) -> Vec<ProblemReport> {
-        let known = self.known.borrow();
-        let problem = |(log, known): (&LogId, &ProblemEntry)| ProblemReport {
+        let by_log = self.by_log.borrow();
+        let problem = |(log, by_log): (&LogId, &ProblemEntry)| ProblemReport {
             log: *log,
             topic: name_of(log.topic),
             partition: log.parent().partition,
-            kind: known.kind,
-            since: known.since,
-            what: Arc::clone(&known.what),
+            kind: by_log.kind,
+            since: by_log.since,
+            what: Arc::clone(&by_log.what),
         };
-        known.iter().map(problem).collect()
+        by_log.iter().map(problem).collect()
     }
 }
 
@@ -172,24 +173,24 @@ mod tests {
                 partition: PartitionId(0),
             },
         );
-        let since = || problems.known.borrow().get(&log).map(|known| known.since);
+        let since = || problems.by_log.borrow().get(&log).map(|entry| entry.since);
         let full = LogProblem::Latched(Latch::Full);
         let failed = LogProblem::Latched(Latch::Failed("EIO".into()));
         let note =
             |problem, now| problems.note(log, problem, &FullFiles::default(), Timestamp(now));
-        assert_eq!(note(None, 1), ProblemChange::Nothing);
+        assert_eq!(note(None, 1), ProblemChange::Unchanged);
         assert_eq!(
             note(Some(&full), 2),
-            ProblemChange::Begins(ProblemKind::DiskFull)
+            ProblemChange::Started(ProblemKind::DiskFull)
         );
-        assert_eq!(note(Some(&full), 3), ProblemChange::Nothing);
+        assert_eq!(note(Some(&full), 3), ProblemChange::Unchanged);
         assert_eq!(since(), Some(Timestamp(2)));
         assert_eq!(
             note(Some(&failed), 4),
-            ProblemChange::Begins(ProblemKind::Failed)
+            ProblemChange::Started(ProblemKind::Failed)
         );
         assert_eq!((since(), problems.has(log)), (Some(Timestamp(4)), true));
-        assert_eq!(note(None, 5), ProblemChange::Ends(ProblemKind::Failed));
+        assert_eq!(note(None, 5), ProblemChange::Ended(ProblemKind::Failed));
         assert!(!problems.has(log));
     }
 }

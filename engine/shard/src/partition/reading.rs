@@ -116,11 +116,11 @@ impl Partition {
             if from >= end || time > self.remote().max_timestamp() {
                 match Box::pin(self.log.find_timestamp(time)).await {
                     Err(ReadError::Evicted { .. }) => continue,
-                    found => return found,
+                    result => return result,
                 }
             }
             match self.remote().search(time, from..end, tolerance_ms).await? {
-                ControlFlow::Break(found) => return Ok(Some(found)),
+                ControlFlow::Break(result) => return Ok(Some(result)),
                 ControlFlow::Continue(next) => from = next,
             }
         }

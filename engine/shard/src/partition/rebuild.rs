@@ -14,7 +14,7 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::{CopyRequest, ReplicaSource, Replicas};
 
 use super::other_copies::RESTART_TIMEOUT;
-use super::{Partition, Remedy};
+use super::{Partition, RepairAction};
 use crate::metrics::Counter;
 use crate::planted::{Planted, is_planted};
 
@@ -67,14 +67,14 @@ impl ReplicaSource for Sources {
     fn read(
         &self,
         request: CopyRequest,
-        wanted: Replicas,
+        selection: Replicas,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + '_>> {
         Box::pin(async move {
             let mut is_lost = true;
             for replica in self.replicas.of(self.log) {
                 match self.read_from(&replica, request.clone()).await {
                     Some(frames) if frames.is_empty() => {}
-                    Some(frames) if replica.is_complete || wanted == Replicas::Any => {
+                    Some(frames) if replica.is_complete || selection == Replicas::Any => {
                         return frames;
                     }
                     _ => is_lost = false,
@@ -115,16 +115,16 @@ impl Sources {
         None
     }
 
-    /// Returns the unreachable replicas that are worth waiting for before `remedy` is applied.
-    fn awaited(&self, remedy: Remedy) -> Vec<OtherReplica> {
+    /// Returns the unreachable replicas that are worth waiting for before `action` is applied.
+    fn awaited(&self, action: RepairAction) -> Vec<OtherReplica> {
         let mut awaited = self.replicas.of(self.log);
         awaited.retain(|it| {
-            let matters = match remedy {
-                Remedy::Skip => it.is_online || !self.replicas.accepts_loss(self.log),
-                Remedy::Copy | Remedy::Withdraw => it.is_leader,
-                Remedy::Leave => true,
+            let is_awaited = match action {
+                RepairAction::Skip => it.is_online || !self.replicas.accepts_loss(self.log),
+                RepairAction::Copy | RepairAction::Withdraw => it.is_leader,
+                RepairAction::LeaveIsr => true,
             };
-            matters && self.unreachable.borrow().contains(&it.broker)
+            is_awaited && self.unreachable.borrow().contains(&it.broker)
         });
         awaited
     }
@@ -133,8 +133,9 @@ impl Sources {
 impl Partition {
     pub(super) fn sources(&self) -> Option<Sources> {
         let replicas = Rc::clone(self.context.other_replicas.get()?);
-        let exist = !self.is_alone() || self.log.settings().tiers();
-        (exist && !is_planted(Planted::DamageNotRebuilt)).then(|| Sources::new(replicas, self.id))
+        let has_sources = !self.is_only_replica() || self.log.settings().tiers();
+        (has_sources && !is_planted(Planted::DamageNotRebuilt))
+            .then(|| Sources::new(replicas, self.id))
     }
 
     /// Returns whether the leader has this log's record at `offset`, or `None` if it cannot be
@@ -168,11 +169,12 @@ impl Partition {
 
     /// Returns whether to try the other replicas now. A leader with a successor resigns first, so
     /// that producers do not wait for the repair.
-    pub(super) fn wants_rebuild(&self) -> bool {
-        let resigns = self.role.is_named() && self.repair.remedy() != Remedy::Skip;
+    pub(super) fn should_rebuild(&self) -> bool {
+        let will_resign =
+            self.role.is_assigned_leader() && self.repair.action() != RepairAction::Skip;
         self.log.has_damage()
-            && !resigns
-            && self.repair.failed_rebuild.get() != Some(self.repair.remedy())
+            && !will_resign
+            && self.repair.failed_rebuild.get() != Some(self.repair.action())
             && self.ended.raised().is_none()
             && self.sources().is_some()
     }
@@ -180,14 +182,14 @@ impl Partition {
     /// Returns whether recovery has stopped at damage that another replica may still repair. The
     /// log's end is unknown until then.
     pub(crate) fn is_completing(&self) -> bool {
-        self.is_damaged() && self.wants_rebuild()
+        self.is_damaged() && self.should_rebuild()
     }
 
     /// Rebuilds the log until it is intact, or no replica can be expected to help.
     pub(super) async fn rebuild(&self) {
         let (started_at, mut backoff) = (now(), MIN_BACKOFF);
-        while let Some(sources) = self.sources().filter(|_| self.wants_rebuild()) {
-            let remedy = self.repair.remedy();
+        while let Some(sources) = self.sources().filter(|_| self.should_rebuild()) {
+            let action = self.repair.action();
             match self.log.rebuild(&sources).await {
                 Ok(Some(bytes)) => {
                     self.context.metrics.count(Counter::LogRepairs);
@@ -204,20 +206,20 @@ impl Partition {
                     millrace_log::warn!(partition = self.name(), %error, "cannot rebuild a damaged segment")
                 }
             }
-            if remedy == Remedy::Skip && !self.log.is_latched() {
+            if action == RepairAction::Skip && !self.log.is_latched() {
                 // The intact records are served meanwhile.
-                self.repaired();
+                self.restart_after_repair();
             }
             self.settle();
             self.write();
             let failed_at = now();
-            while self.wants_rebuild() && self.repair.remedy() == remedy {
-                let awaited = sources.awaited(remedy);
+            while self.should_rebuild() && self.repair.action() == action {
+                let awaited = sources.awaited(action);
                 let awaits_bucket =
-                    remedy == Remedy::Skip && sources.bucket_error.borrow().is_some();
+                    action == RepairAction::Skip && sources.bucket_error.borrow().is_some();
                 if awaited.is_empty() && !awaits_bucket || elapsed(started_at) >= RESTART_TIMEOUT {
                     self.repair.is_lost.set(sources.is_lost.get());
-                    return self.repair.failed_rebuild.set(Some(remedy));
+                    return self.repair.failed_rebuild.set(Some(action));
                 }
                 if elapsed(failed_at) >= backoff
                     && (awaits_bucket || awaited.iter().any(|it| it.is_online))

@@ -62,7 +62,7 @@ const MAX_RETAINED_BYTES: usize = 4 << 20;
 
 /// Maximum number of invalid records listed in an error. Clients report the remaining records as
 /// failed because of them.
-pub(super) const MAX_NAMED: usize = 100;
+pub(super) const MAX_LISTED_RECORDS: usize = 100;
 
 /// Number of compressed batches at the start of a connection that are all decompressed.
 const FIRST_BATCHES: u32 = 64;
@@ -76,16 +76,16 @@ thread_local! {
     /// Allows one batch per shard to grow although the memory budget is exhausted.
     static OVERDRAFT: MemoryBudget = MemoryBudget::new(1, usize::MAX);
     /// The codec state of each shard and each blocking thread.
-    static TOOLS: RefCell<Tools> = RefCell::default();
+    static TOOLS: RefCell<Codecs> = RefCell::default();
 }
 
 #[derive(Default)]
-struct Tools {
+struct Codecs {
     scratch: Decompressor,
     compressor: Compressor,
 }
 
-impl Tools {
+impl Codecs {
     fn shrink(&mut self) {
         if self.scratch.capacity() > MAX_RETAINED_BYTES {
             self.scratch = Decompressor::new();
@@ -146,12 +146,12 @@ impl ValidationSampler {
 #[derive(Debug, PartialEq, Eq)]
 enum Inspection {
     /// Pass the batch to the log, which reports any remaining errors.
-    Good,
+    Accepted,
     /// Store this batch instead.
     Instead(Bytes),
     Rejected(BatchRejection),
     /// The inspection would exceed the caller's limit.
-    TooMuch,
+    OverLimit,
 }
 
 impl Partition {
@@ -169,10 +169,10 @@ impl Partition {
         };
         let requirements = self.requirements();
         let inspected = match requirements.reason(&header, validation) {
-            None => Inspection::Good,
-            Some(Reason::Recompress(_)) => Inspection::TooMuch,
-            Some(Reason::Look) if is_long(&header) => Inspection::TooMuch,
-            Some(Reason::Look) => requirements.inspect(batch, validation, MAX_INLINE_BYTES),
+            None => Inspection::Accepted,
+            Some(Reason::Recompress(_)) => Inspection::OverLimit,
+            Some(Reason::Validate) if is_large(&header) => Inspection::OverLimit,
+            Some(Reason::Validate) => requirements.inspect(batch, validation, MAX_INLINE_BYTES),
         };
         self.validation_result(inspected, batch)
     }
@@ -199,20 +199,20 @@ impl Partition {
         let looking = {
             let batch = batch.clone();
             move || match requirements.inspect(&batch, validation, limit) {
-                Inspection::TooMuch => requirements.inspect_in_parts(&batch),
+                Inspection::OverLimit => requirements.inspect_in_parts(&batch),
                 inspection => inspection,
             }
         };
         let turns = TURNS.with(MemoryBudget::clone);
         // Held until the growth is charged, which bounds the number of uncharged batches.
-        let _turn = turns.acquire(1).await;
+        let _permit = turns.acquire(1).await;
         let inspected = blocking(looking).await;
         let sent = batch.len();
         if let Some(result) = self.validation_result(inspected, batch) {
             result?;
             return Ok(growth(budget, batch.len().saturating_sub(sent)).await);
         }
-        if !requirements.must_unpack() {
+        if !requirements.must_decompress() {
             // This topic does not need the records decompressed.
             return Ok(None);
         }
@@ -266,9 +266,12 @@ impl Partition {
         let records = match RecordBatch::check(batch) {
             Ok(batch) if is_of_records && batch.bytes().len() <= MAX_INLINE_BYTES => {
                 let rules = self.requirements().rules();
-                TOOLS.with_borrow_mut(|tools| {
-                    let unpacked = batch.unpack(&mut tools.scratch, MAX_INLINE_BYTES);
-                    unpacked.map_or_else(|_| Vec::new(), |all| all.faults(&rules, MAX_NAMED).1)
+                TOOLS.with_borrow_mut(|codecs| {
+                    let decompressed = batch.unpack(&mut codecs.scratch, MAX_INLINE_BYTES);
+                    decompressed.map_or_else(
+                        |_| Vec::new(),
+                        |all| all.faults(&rules, MAX_LISTED_RECORDS).1,
+                    )
                 })
             }
             _ => Vec::new(),
@@ -277,7 +280,7 @@ impl Partition {
     }
 
     fn requirements(&self) -> TopicRequirements {
-        let mut requirements = TopicRequirements::of(&self.log.settings());
+        let mut requirements = TopicRequirements::from_settings(&self.log.settings());
         requirements.needs_key |= self.delays.as_ref().is_some_and(|it| it.needs_key.get());
         requirements
     }
@@ -288,7 +291,7 @@ impl Partition {
         batch: &mut Bytes,
     ) -> Option<Result<(), BatchRejection>> {
         match inspected {
-            Inspection::Good => Some(Ok(())),
+            Inspection::Accepted => Some(Ok(())),
             Inspection::Instead(other) => {
                 *batch = other;
                 Some(Ok(()))
@@ -297,7 +300,7 @@ impl Partition {
                 self.stats.rejected(rejected.rejection.code);
                 Some(Err(rejected))
             }
-            Inspection::TooMuch => None,
+            Inspection::OverLimit => None,
         }
     }
 }
@@ -333,13 +336,13 @@ struct TopicRequirements {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
     /// The records must be validated.
-    Look,
+    Validate,
     /// The records must be validated and recompressed with this codec.
     Recompress(Compression),
 }
 
 impl TopicRequirements {
-    fn of(settings: &TopicSettings) -> Self {
+    fn from_settings(settings: &TopicSettings) -> Self {
         Self {
             limits: settings.produce_limits(),
             needs_key: settings.cleanup_policy.compacts(),
@@ -358,11 +361,12 @@ impl TopicRequirements {
         let is_packed = header.compression != Compression::None;
         let contradicts_itself = header.max_timestamp < header.base_timestamp;
         let is_suspect = validation == ValidationLevel::Records || contradicts_itself;
-        (self.needs_key || self.max_delay_ms > 0 || is_packed && is_suspect).then_some(Reason::Look)
+        (self.needs_key || self.max_delay_ms > 0 || is_packed && is_suspect)
+            .then_some(Reason::Validate)
     }
 
     /// Returns whether every batch of the topic must be decompressed.
-    fn must_unpack(&self) -> bool {
+    fn must_decompress(&self) -> bool {
         self.needs_key || self.max_delay_ms > 0 || self.codec != CompressionType::Producer
     }
 
@@ -377,26 +381,26 @@ impl TopicRequirements {
     /// log.
     fn inspect(&self, batch: &[u8], validation: ValidationLevel, limit: usize) -> Inspection {
         if batch.len() > limit {
-            return Inspection::TooMuch;
+            return Inspection::OverLimit;
         }
         let Ok(batch) = RecordBatch::check(batch) else {
-            return Inspection::Good;
+            return Inspection::Accepted;
         };
         let Some(reason) = self.reason(batch.header(), validation) else {
-            return Inspection::Good;
+            return Inspection::Accepted;
         };
-        let inspected = TOOLS.with_borrow_mut(|tools| {
-            let records = match batch.unpack(&mut tools.scratch, limit) {
+        let inspected = TOOLS.with_borrow_mut(|codecs| {
+            let records = match batch.unpack(&mut codecs.scratch, limit) {
                 Ok(records) => records,
                 Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
-                    return Inspection::TooMuch;
+                    return Inspection::OverLimit;
                 }
                 Err(error) => return Inspection::Rejected(rejection(&error).into()),
             };
             let latest = match self.validate_records(batch.header(), records.survey()) {
                 Ok(latest) => latest,
                 Err(rejection) => {
-                    let (_, records) = records.faults(&self.rules(), MAX_NAMED);
+                    let (_, records) = records.faults(&self.rules(), MAX_LISTED_RECORDS);
                     return Inspection::Rejected(BatchRejection { rejection, records });
                 }
             };
@@ -413,35 +417,35 @@ impl TopicRequirements {
             }
             let stored = match reason {
                 Reason::Recompress(codec) => records
-                    .recompress(codec, self.levels.of(codec), latest, &mut tools.compressor)
+                    .recompress(codec, self.levels.of(codec), latest, &mut codecs.compressor)
                     .map(Some),
-                Reason::Look => Ok(self.redated(&batch, latest)),
+                Reason::Validate => Ok(self.redated(&batch, latest)),
             };
             match stored {
-                Ok(None) => Inspection::Good,
+                Ok(None) => Inspection::Accepted,
                 Ok(Some(other)) => Inspection::Instead(other.into()),
                 Err(error) => Inspection::Rejected(rejection(&error).into()),
             }
         });
         // Release a large buffer, because the next batch may not come soon.
-        TOOLS.with_borrow_mut(Tools::shrink);
+        TOOLS.with_borrow_mut(Codecs::shrink);
         inspected
     }
 
     /// Inspects a batch that is too large for [`Self::inspect`], if the topic stores it as it is.
     fn inspect_in_parts(&self, batch: &[u8]) -> Inspection {
         let is_eligible = |it: &RecordBatch<'_>| {
-            self.must_unpack()
+            self.must_decompress()
                 && self.max_delay_ms == 0
-                && self.reason(it.header(), ValidationLevel::Records) == Some(Reason::Look)
+                && self.reason(it.header(), ValidationLevel::Records) == Some(Reason::Validate)
         };
         let Some(batch) = RecordBatch::check(batch).ok().filter(is_eligible) else {
-            return Inspection::TooMuch;
+            return Inspection::OverLimit;
         };
         match self.validate_records(batch.header(), batch.survey_in_parts()) {
             Ok(latest) => self
                 .redated(&batch, latest)
-                .map_or(Inspection::Good, |it| Inspection::Instead(it.into())),
+                .map_or(Inspection::Accepted, |it| Inspection::Instead(it.into())),
             Err(rejection) => Inspection::Rejected(rejection.into()),
         }
     }
@@ -468,9 +472,9 @@ impl TopicRequirements {
     /// Returns a corrected copy of a compressed batch whose header has the wrong maximum timestamp.
     /// The log corrects uncompressed batches itself.
     fn redated(&self, batch: &RecordBatch<'_>, latest: Timestamp) -> Option<Vec<u8>> {
-        let is_kept = self.limits.timestamp_type == TimestampType::CreateTime;
+        let uses_create_time = self.limits.timestamp_type == TimestampType::CreateTime;
         let is_packed = batch.compression() != Compression::None;
-        (is_kept && is_packed)
+        (uses_create_time && is_packed)
             .then(|| batch.redated(latest))
             .flatten()
     }
@@ -487,7 +491,7 @@ fn rejection(error: &BatchError) -> Rejection {
 }
 
 /// Returns whether the batch is likely to expand beyond [`MAX_INLINE_BYTES`].
-fn is_long(header: &BatchHeader) -> bool {
+fn is_large(header: &BatchHeader) -> bool {
     header.compression != Compression::None && header.len > MAX_INLINE_COMPRESSED_BYTES
 }
 
@@ -509,7 +513,7 @@ fn header_of_frame(frame: &[Bytes]) -> Option<BatchHeader> {
 /// Returns a frame's batch as contiguous bytes, truncated if the frame is too short.
 fn batch_of(frame: &[Bytes], len: usize) -> Bytes {
     let frame = match frame {
-        [whole] => whole.clone(),
+        [single] => single.clone(),
         pieces => pieces.concat().into(),
     };
     let batch = frame.slice(FRAME_HEADER_LEN.min(frame.len())..);
@@ -542,15 +546,15 @@ mod tests {
     }
 
     fn batch(keys: &[Option<&[u8]>], value: &[u8], compression: Compression) -> Bytes {
-        whole_batch(&[frame(keys, value, compression)])
+        contiguous_batch(&[frame(keys, value, compression)])
     }
 
-    fn whole_batch(frame: &[Bytes]) -> Bytes {
+    fn contiguous_batch(frame: &[Bytes]) -> Bytes {
         batch_of(frame, header_of_frame(frame).unwrap().len)
     }
 
     /// Returns the batch with `value` written at `at` and the CRC recomputed.
-    fn with(batch: &Bytes, at: usize, value: &[u8]) -> Vec<u8> {
+    fn patched(batch: &Bytes, at: usize, value: &[u8]) -> Vec<u8> {
         let mut batch = batch.to_vec();
         batch[at..at + value.len()].copy_from_slice(value);
         let crc = crc32c::crc32c(&batch[21..]);
@@ -570,7 +574,7 @@ mod tests {
     }
 
     fn inspect(settings: &TopicSettings, batch: &[u8], limit: usize) -> Inspection {
-        TopicRequirements::of(settings).inspect(batch, ValidationLevel::Records, limit)
+        TopicRequirements::from_settings(settings).inspect(batch, ValidationLevel::Records, limit)
     }
 
     fn rejected(settings: &TopicSettings, batch: &[u8]) -> BatchRejection {
@@ -586,23 +590,26 @@ mod tests {
         for compression in Compression::ALL {
             let rejected = rejected(&compacted(), &batch(&keys, b"v", compression));
             assert_eq!(rejected.rejection.code, ErrorCode::InvalidRecord);
-            let places: Vec<u32> = rejected.records.iter().map(|fault| fault.index).collect();
-            assert_eq!(places, [1, 3], "{compression}");
+            let indexes: Vec<u32> = rejected.records.iter().map(|fault| fault.index).collect();
+            assert_eq!(indexes, [1, 3], "{compression}");
         }
-        let good = batch(&[Some(b"a"), Some(b"")], b"v", Compression::None);
+        let valid = batch(&[Some(b"a"), Some(b"")], b"v", Compression::None);
         assert_eq!(
-            inspect(&compacted(), &good, MAX_INLINE_BYTES),
-            Inspection::Good
+            inspect(&compacted(), &valid, MAX_INLINE_BYTES),
+            Inspection::Accepted
         );
-        let many = batch(&[None; 2 * MAX_NAMED], b"", Compression::None);
-        assert_eq!(rejected(&compacted(), &many).records.len(), MAX_NAMED);
+        let many = batch(&[None; 2 * MAX_LISTED_RECORDS], b"", Compression::None);
+        assert_eq!(
+            rejected(&compacted(), &many).records.len(),
+            MAX_LISTED_RECORDS
+        );
     }
 
     #[test]
     fn a_fragmented_frame_is_reassembled() {
         let frame = frame(&[None], b"value", Compression::None);
         let pieces: Vec<Bytes> = frame.chunks(7).map(Bytes::copy_from_slice).collect();
-        assert_eq!(whole_batch(&pieces), whole_batch(&[frame]));
+        assert_eq!(contiguous_batch(&pieces), contiguous_batch(&[frame]));
         assert_eq!(header_of_frame(&pieces[..10]), None);
     }
 
@@ -614,12 +621,12 @@ mod tests {
             let inspect = |limit| inspect(&compacted(), &batch, limit);
             assert_eq!(
                 inspect(MAX_INLINE_BYTES),
-                Inspection::TooMuch,
+                Inspection::OverLimit,
                 "{compression}"
             );
             assert_eq!(
                 inspect(3 * MAX_INLINE_BYTES),
-                Inspection::Good,
+                Inspection::Accepted,
                 "{compression}"
             );
         }
@@ -629,23 +636,26 @@ mod tests {
     fn invalid_compressed_records_are_rejected() {
         let keys: [Option<&[u8]>; 3] = [None; 3];
         for compression in Compression::ALL.into_iter().skip(1) {
-            let good = batch(&keys, b"a value with room", compression);
-            assert_eq!(inspect(&topic(), &good, MAX_INLINE_BYTES), Inspection::Good);
+            let valid = batch(&keys, b"a value with room", compression);
+            assert_eq!(
+                inspect(&topic(), &valid, MAX_INLINE_BYTES),
+                Inspection::Accepted
+            );
             // A wrong codec, a wrong record count, and garbage.
             let other = (compression as u16 % 4 + 1).to_be_bytes();
-            let more = [
+            let overcounted = [
                 &3_i32.to_be_bytes()[..],
-                &good[27..57],
+                &valid[27..57],
                 &4_i32.to_be_bytes(),
             ]
             .concat();
-            let rubbish = vec![0x7F; good.len() - BATCH_HEADER_LEN];
+            let garbage = vec![0x7F; valid.len() - BATCH_HEADER_LEN];
             for (at, value) in [
                 (21, &other[..]),
-                (23, &more[..]),
-                (BATCH_HEADER_LEN, &rubbish[..]),
+                (23, &overcounted[..]),
+                (BATCH_HEADER_LEN, &garbage[..]),
             ] {
-                let rejected = rejected(&topic(), &with(&good, at, value));
+                let rejected = rejected(&topic(), &patched(&valid, at, value));
                 assert_eq!(
                     rejected.rejection.code,
                     ErrorCode::InvalidRecord,
@@ -657,12 +667,12 @@ mod tests {
 
     #[test]
     fn the_max_timestamp_of_compressed_records_is_corrected() {
-        let good = batch(&[None; 3], b"value", Compression::Lz4);
+        let valid = batch(&[None; 3], b"value", Compression::Lz4);
         for wrong in [-1, 0, i64::MAX] {
-            let wrong = with(&good, 35, &i64::to_be_bytes(wrong));
+            let wrong = patched(&valid, 35, &i64::to_be_bytes(wrong));
             assert_eq!(
                 inspect(&topic(), &wrong, MAX_INLINE_BYTES),
-                Inspection::Instead(good.clone())
+                Inspection::Instead(valid.clone())
             );
         }
     }
@@ -677,16 +687,16 @@ mod tests {
             for sent in Compression::ALL {
                 let batch = batch(&[None, Some(b"k")], &[b'x'; 500], sent);
                 let stored = match inspect(&settings, &batch, MAX_INLINE_BYTES) {
-                    Inspection::Good => batch.clone(),
+                    Inspection::Accepted => batch.clone(),
                     Inspection::Instead(other) => other,
                     other => panic!("{other:?}"),
                 };
                 assert_eq!(stored == batch, sent == codec);
                 let stored = RecordBatch::check(&stored).unwrap();
                 assert_eq!(stored.compression(), codec);
-                let (mut one, mut other) = (Decompressor::new(), Decompressor::new());
+                let (mut first, mut other) = (Decompressor::new(), Decompressor::new());
                 let sent = RecordBatch::check(&batch).unwrap();
-                let sent = sent.records(&mut one, MAX_INLINE_BYTES).unwrap();
+                let sent = sent.records(&mut first, MAX_INLINE_BYTES).unwrap();
                 let stored = stored.records(&mut other, MAX_INLINE_BYTES).unwrap();
                 assert!(sent.map(Result::unwrap).eq(stored.map(Result::unwrap)));
             }
@@ -698,31 +708,31 @@ mod tests {
         let now = |budget, bytes| block_on(poll_once(growth(budget, bytes)));
         let budget = MemoryBudget::new(100, 10);
         assert!(matches!(now(&budget, 0), Some(None)));
-        let paid = now(&budget, 60);
+        let within_budget = now(&budget, 60);
         assert_eq!(budget.used(), 60);
-        let unpaid = now(&budget, 60);
-        assert!(matches!(unpaid, Some(Some(_))));
+        let over_budget = now(&budget, 60);
+        assert!(matches!(over_budget, Some(Some(_))));
         assert_eq!(budget.used(), 60);
         assert!(now(&budget, 101).is_none(), "the next one waits");
-        drop(unpaid);
+        drop(over_budget);
         assert!(matches!(now(&budget, 101), Some(Some(_))));
-        drop(paid);
+        drop(within_budget);
         assert_eq!(budget.used(), 0);
     }
 
     #[test]
     fn full_validation_applies_initially_and_after_an_error() {
         let client = ValidationSampler::default();
-        let closely = |count| {
+        let fully_validated = |count| {
             let validations = (0..count).map(|_| client.validation(Compression::Zstd));
             validations
-                .filter(|one| *one == ValidationLevel::Records)
+                .filter(|level| *level == ValidationLevel::Records)
                 .count()
         };
-        assert_eq!(closely(FIRST_BATCHES), FIRST_BATCHES as usize);
-        assert_eq!(closely(10 * ONE_IN), 10);
+        assert_eq!(fully_validated(FIRST_BATCHES), FIRST_BATCHES as usize);
+        assert_eq!(fully_validated(10 * ONE_IN), 10);
         client.restart_validation();
-        assert_eq!(closely(FIRST_BATCHES), FIRST_BATCHES as usize);
+        assert_eq!(fully_validated(FIRST_BATCHES), FIRST_BATCHES as usize);
         assert_eq!(
             client.validation(Compression::None),
             ValidationLevel::Header

@@ -14,10 +14,10 @@ use super::other_copies::OtherCopies;
 /// The repair that applies to a replica if its log is damaged, and whether it is in progress.
 pub(super) struct RepairState {
     /// Depends on the in-sync set.
-    remedy: Cell<Remedy>,
+    action: Cell<RepairAction>,
     is_running: Cell<bool>,
     /// The remedy that applied when the other replicas could not supply the damaged records.
-    pub(super) failed_rebuild: Cell<Option<Remedy>>,
+    pub(super) failed_rebuild: Cell<Option<RepairAction>>,
     /// Whether all of them responded then, so that none is worth waiting for.
     pub(super) is_lost: Cell<bool>,
     other_copies: RefCell<OtherCopies>,
@@ -27,7 +27,7 @@ pub(super) struct RepairState {
 impl RepairState {
     pub(super) fn new() -> Self {
         Self {
-            remedy: Cell::new(Remedy::Leave),
+            action: Cell::new(RepairAction::LeaveIsr),
             is_running: Cell::new(false),
             failed_rebuild: Cell::new(None),
             is_lost: Cell::new(false),
@@ -36,10 +36,10 @@ impl RepairState {
         }
     }
 
-    /// Updates the remedy of the replica on broker `me` from the in-sync and eligible replicas.
+    /// Updates the remedy of the replica on broker `local_id` from the in-sync and eligible replicas.
     pub(super) fn assign(
         &self,
-        me: BrokerId,
+        local_id: BrokerId,
         assignment: &Assignment,
         state: &cluster::Partition,
         min_in_sync: usize,
@@ -47,27 +47,27 @@ impl RepairState {
         let needs_all = state.replicas.len() <= min_in_sync;
         let mut copies = self.other_copies.borrow_mut();
         if needs_all && state.eligible.is_empty() && state.in_sync.len() < state.replicas.len() {
-            copies.assign_withdrawn(me, &state.replicas, millrace_runtime::now());
+            copies.assign_withdrawn(local_id, &state.replicas, millrace_runtime::now());
         } else {
-            copies.assign(me, &state.replicas, &state.eligible);
+            copies.assign(local_id, &state.replicas, &state.eligible);
         }
         self.handover.borrow_mut().assign(state);
-        let is_alone = assignment.replicas.len() == 1;
-        let remedy = Remedy::of(me, &assignment.in_sync, is_alone);
+        let is_only_replica = assignment.replicas.len() == 1;
+        let action = RepairAction::for_replica(local_id, &assignment.in_sync, is_only_replica);
         // An eligible replica must not truncate: if elected before it has caught up, it would make
         // the others truncate too. Its eligibility ends when the in-sync set reaches its minimum size.
-        let is_eligible = state.eligible.contains(&me);
-        self.remedy.set(match remedy {
+        let is_eligible = state.eligible.contains(&local_id);
+        self.action.set(match action {
             // It may still be elected as the last known leader.
-            Remedy::Copy if assignment.leader.is_none() => Remedy::Leave,
-            Remedy::Copy if is_eligible && needs_all => Remedy::Withdraw,
-            Remedy::Copy if is_eligible => Remedy::Leave,
-            remedy => remedy,
+            RepairAction::Copy if assignment.leader.is_none() => RepairAction::LeaveIsr,
+            RepairAction::Copy if is_eligible && needs_all => RepairAction::Withdraw,
+            RepairAction::Copy if is_eligible => RepairAction::LeaveIsr,
+            action => action,
         });
     }
 
     /// Records that a follower has no copy of the damaged records.
-    pub(super) fn lacks_copy(&self, follower: BrokerId) {
+    pub(super) fn record_missing_copy(&self, follower: BrokerId) {
         self.other_copies
             .borrow_mut()
             .lacks(follower, millrace_runtime::now());
@@ -86,8 +86,8 @@ impl RepairState {
         self.is_running.get()
     }
 
-    pub(super) fn remedy(&self) -> Remedy {
-        self.remedy.get()
+    pub(super) fn action(&self) -> RepairAction {
+        self.action.get()
     }
 
     /// Returns whether an out-of-sync replica may still have the damaged records.
@@ -100,25 +100,29 @@ impl RepairState {
 
 /// The way to handle damaged records in this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Remedy {
+pub enum RepairAction {
     /// Skip the records, because no other replica is known to have them.
     Skip,
     /// Copy the records from the leader. This replica is not in sync.
     Copy,
     /// Other replicas have the records, but this replica must first stop being in sync or eligible.
-    Leave,
+    LeaveIsr,
     /// This replica must first give up its eligibility, because the in-sync set cannot reach its
     /// minimum size without it.
     Withdraw,
 }
 
-impl Remedy {
+impl RepairAction {
     /// Returns the remedy for the replica on `broker`.
-    pub fn of(broker: BrokerId, in_sync: &BTreeSet<BrokerId>, is_alone: bool) -> Self {
+    pub fn for_replica(
+        broker: BrokerId,
+        in_sync: &BTreeSet<BrokerId>,
+        is_only_replica: bool,
+    ) -> Self {
         let others = in_sync.iter().any(|other| *other != broker);
         match in_sync.contains(&broker) {
-            _ if is_alone => Self::Skip,
-            true if others => Self::Leave,
+            _ if is_only_replica => Self::Skip,
+            true if others => Self::LeaveIsr,
             true => Self::Skip,
             false => Self::Copy,
         }
@@ -131,14 +135,14 @@ mod tests {
 
     #[test]
     fn records_are_dropped_only_if_no_other_replica_is_known_to_have_them() {
-        let of = |in_sync: &[u32], alone| {
+        let action_for = |in_sync: &[u32], is_only_replica| {
             let in_sync = in_sync.iter().copied().map(BrokerId).collect();
-            Remedy::of(BrokerId(1), &in_sync, alone)
+            RepairAction::for_replica(BrokerId(1), &in_sync, is_only_replica)
         };
-        assert_eq!(of(&[1], true), Remedy::Skip);
-        assert_eq!(of(&[1], false), Remedy::Skip);
-        assert_eq!(of(&[1, 2], false), Remedy::Leave);
-        assert_eq!(of(&[2], false), Remedy::Copy);
-        assert_eq!(of(&[], false), Remedy::Copy);
+        assert_eq!(action_for(&[1], true), RepairAction::Skip);
+        assert_eq!(action_for(&[1], false), RepairAction::Skip);
+        assert_eq!(action_for(&[1, 2], false), RepairAction::LeaveIsr);
+        assert_eq!(action_for(&[2], false), RepairAction::Copy);
+        assert_eq!(action_for(&[], false), RepairAction::Copy);
     }
 }

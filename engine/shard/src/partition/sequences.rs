@@ -16,7 +16,7 @@ impl Partition {
     ///
     /// # Errors
     /// The code of an earlier rejected batch that this one follows.
-    pub(super) fn check_turn(
+    pub(super) fn check_order(
         &self,
         stamp: impl Fn() -> Option<ProducerStamp>,
     ) -> Result<(), ErrorCode> {
@@ -27,8 +27,8 @@ impl Partition {
         let Some(stamp) = stamp() else {
             return Ok(());
         };
-        let in_turn = self.log.is_in_turn(&stamp);
-        if in_turn {
+        let is_in_sequence = self.log.is_in_sequence(&stamp);
+        if is_in_sequence {
             rejected_sequences.forget_committed(self.id, stamp, |base_sequence| {
                 let offset = self.log.offset_of_batch(&ProducerStamp {
                     base_sequence,
@@ -37,7 +37,7 @@ impl Partition {
                 offset.is_some_and(|offset| offset >= self.last_high_watermark())
             });
         }
-        match rejected_sequences.rejects(self.id, stamp, in_turn) {
+        match rejected_sequences.rejects(self.id, stamp, is_in_sequence) {
             Some(code) => Err(code),
             None => Ok(()),
         }

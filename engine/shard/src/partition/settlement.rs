@@ -24,13 +24,13 @@ impl Partition {
         if high_watermark < own_end {
             self.waiting.record_durable(own_end, now);
         }
-        let everywhere = match is_planted(Planted::AckOfLeaderAlone) {
+        let replicated_end = match is_planted(Planted::AckOfLeaderAlone) {
             true => own_end,
             false => high_watermark,
         };
-        for (acks, end) in [(Acks::All, everywhere), (Acks::Leader, own_end)] {
+        for (acks, end) in [(Acks::All, replicated_end), (Acks::Leader, own_end)] {
             while let Some(frame) = self.waiting.pop_below(acks, end) {
-                self.stored(frame, acks, now);
+                self.acknowledge(frame, acks, now);
             }
         }
         self.record_problem();
@@ -52,7 +52,7 @@ impl Partition {
             return;
         }
         // A write can fail after the partition was closed, and nothing would withdraw that report.
-        if self.ended_with().is_some() {
+        if self.close_reason().is_some() {
             return;
         }
         let problem = self.log.problem();
@@ -66,7 +66,7 @@ impl Partition {
             clock::timestamp(),
         );
         match (change, problem) {
-            (ProblemChange::Begins(ProblemKind::DiskFull), _) => {
+            (ProblemChange::Started(ProblemKind::DiskFull), _) => {
                 let space = self.directory().describe_space();
                 millrace_log::error!(
                     partition = self.name(),
@@ -74,13 +74,14 @@ impl Partition {
                     "the disk is full: records are refused until there is room"
                 );
                 // Run retention, which may free space, and check for space afterwards.
-                self.context.wake_for(self.id, clock::timestamp());
+                self.context
+                    .schedule_maintenance(self.id, clock::timestamp());
             }
-            (ProblemChange::Ends(ProblemKind::DiskFull), _) => {
+            (ProblemChange::Ended(ProblemKind::DiskFull), _) => {
                 let space = self.directory().describe_space();
                 millrace_log::info!(partition = self.name(), %space, "there is room again: records are accepted");
             }
-            (ProblemChange::Begins(_), Some(problem)) => {
+            (ProblemChange::Started(_), Some(problem)) => {
                 millrace_log::error!(partition = self.name(), trouble = %problem, "a log is corrupt or has failed");
             }
             _ => {}
@@ -93,12 +94,12 @@ impl Partition {
     }
 
     /// Acknowledges a frame that has reached the required replicas.
-    fn stored(&self, frame: Unsettled, acks: Acks, now: Instant) {
+    fn acknowledge(&self, frame: Unsettled, acks: Acks, now: Instant) {
         let mut trace = frame.trace;
         let durable = frame.durable.unwrap_or(now);
         self.stats
             .spent(&mut trace, Stage::Device, durable - frame.appended);
-        if acks == Acks::All && !self.is_alone() {
+        if acks == Acks::All && !self.is_only_replica() {
             self.stats
                 .spent(&mut trace, Stage::Replicate, now - durable);
             self.context.follower_waits.record(now - durable);

@@ -156,7 +156,7 @@ impl<'a> Tier<'a> {
         if comparison == Comparison::Differs && self.partition.log.settings().tiers() {
             // The hold makes the upload task repeat the comparison and report it.
             self.hold_evictions(true);
-            self.reject_for_backlog(true);
+            self.set_rejects_appends(true);
         }
     }
 
@@ -179,9 +179,9 @@ impl<'a> Tier<'a> {
     }
 
     /// Suspends or resumes eviction on this replica and, if it leads, on its followers.
-    pub(crate) fn hold_evictions(self, is_held: bool) {
-        if self.holds_evictions() != is_held {
-            self.partition.log.hold_evictions(is_held);
+    pub(crate) fn hold_evictions(self, is_suspended: bool) {
+        if self.holds_evictions() != is_suspended {
+            self.partition.log.hold_evictions(is_suspended);
             self.partition.record_deadline();
             self.announce();
         }
@@ -261,7 +261,7 @@ impl<'a> Tier<'a> {
     /// Makes the upload task check and repair a part of the store, if this replica leads.
     pub(crate) fn request_store_repair(self, repair: StoreRepair) {
         if let Some(progress) = self.link().progress.get()
-            && self.partition.leads_in().is_some()
+            && self.partition.leading_epoch().is_some()
             && self.partition.log.settings().tiers()
             && progress.repair.get() != Some(StoreRepair::Head)
         {
@@ -275,7 +275,7 @@ impl<'a> Tier<'a> {
     }
 
     /// Sets whether producers are rejected, and returns the previous value.
-    pub(crate) fn reject_for_backlog(self, rejects: bool) -> bool {
+    pub(crate) fn set_rejects_appends(self, rejects: bool) -> bool {
         self.link().rejects_appends.replace(rejects)
     }
 
@@ -284,7 +284,7 @@ impl<'a> Tier<'a> {
         if self.partition.log.settings().remote_storage_activated {
             self.partition
                 .context
-                .wake_for(self.partition.id, clock::timestamp());
+                .schedule_maintenance(self.partition.id, clock::timestamp());
         }
     }
 

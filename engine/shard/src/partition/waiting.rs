@@ -33,67 +33,68 @@ pub(super) struct Unsettled {
 }
 
 #[derive(Default)]
-struct Line {
+struct AckQueue {
     frames: RefCell<VecDeque<Unsettled>>,
     /// Number of frames at the front that are durable locally and wait for followers.
-    awaiting_others: Cell<usize>,
+    awaiting_followers: Cell<usize>,
 }
 
 /// A partition's unacknowledged frames, queued by `acks` level.
 #[derive(Default)]
-pub(super) struct Waiting {
-    for_all: Line,
-    for_leader: Line,
+pub(super) struct PendingAcks {
+    acks_all: AckQueue,
+    acks_leader: AckQueue,
 }
 
-impl Waiting {
+impl PendingAcks {
     pub(super) fn push(&self, acks: Acks, frame: Unsettled) {
-        self.line(acks).frames.borrow_mut().push_back(frame);
+        self.queue(acks).frames.borrow_mut().push_back(frame);
     }
 
     /// Removes and returns the first frame if it ends at or below `end`.
     pub(super) fn pop_below(&self, acks: Acks, end: Offset) -> Option<Unsettled> {
-        let line = self.line(acks);
+        let line = self.queue(acks);
         let frame = line
             .frames
             .borrow_mut()
             .pop_front_if(|frame| frame.end <= end)?;
         if frame.durable.is_some() {
-            line.awaiting_others.set(line.awaiting_others.get() - 1);
+            line.awaiting_followers
+                .set(line.awaiting_followers.get() - 1);
         }
         Some(frame)
     }
 
     /// Records `now` as the time at which the `acks=all` frames up to `end` became durable locally.
     pub(super) fn record_durable(&self, end: Offset, now: Instant) {
-        let line = &self.for_all;
-        let known = line.awaiting_others.get();
+        let line = &self.acks_all;
+        let durable_count = line.awaiting_followers.get();
         let mut frames = line.frames.borrow_mut();
-        let new = frames.iter_mut().skip(known);
+        let new = frames.iter_mut().skip(durable_count);
         let new = new.take_while(|frame| frame.end <= end);
         let count = new.map(|frame| frame.durable = Some(now)).count();
-        line.awaiting_others.set(known + count);
+        line.awaiting_followers.set(durable_count + count);
     }
 
     /// Removes and returns the frames of this `acks` level that end above `end`.
     pub(super) fn take_above(&self, acks: Acks, end: Offset) -> VecDeque<Unsettled> {
-        let line = self.line(acks);
+        let line = self.queue(acks);
         let mut frames = line.frames.borrow_mut();
         let keep = frames.iter().take_while(|frame| frame.end <= end).count();
-        let taken = frames.split_off(keep);
-        line.awaiting_others
-            .set(line.awaiting_others.get().min(keep));
-        taken
+        let removed = frames.split_off(keep);
+        line.awaiting_followers
+            .set(line.awaiting_followers.get().min(keep));
+        removed
     }
 
     pub(super) fn len(&self) -> usize {
-        self.for_all.frames.borrow().len() + self.for_leader.frames.borrow().len()
+        self.acks_all.frames.borrow().len() + self.acks_leader.frames.borrow().len()
     }
 
-    fn line(&self, acks: Acks) -> &Line {
+    fn queue(&self, acks: Acks) -> &AckQueue {
         match acks {
-            Acks::All => &self.for_all,
-            Acks::Leader => &self.for_leader,
+            Acks::All => &self.acks_all,
+            Acks::Leader => &self.acks_leader,
         }
     }
 }

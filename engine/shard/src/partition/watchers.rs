@@ -24,9 +24,9 @@ pub trait Watcher {
 /// The watchers of a partition.
 #[derive(Default)]
 pub(super) struct Watchers {
-    all: RefCell<Vec<Rc<dyn Watcher>>>,
+    registered: RefCell<Vec<Rc<dyn Watcher>>>,
     /// The state that all of them know.
-    known: Cell<ReadState>,
+    last_state: Cell<ReadState>,
 }
 
 /// The properties of a log that determine the result of a read at its end.
@@ -40,16 +40,16 @@ struct ReadState {
 
 impl Watchers {
     pub(super) fn is_empty(&self) -> bool {
-        self.all.borrow().is_empty()
+        self.registered.borrow().is_empty()
     }
 
     /// Notifies and removes all watchers.
     pub(super) fn notify_all(&self, log: LogId) {
-        let mut all = self.all.take();
-        all.drain(..).for_each(|watcher| watcher.changed(log));
+        let mut watchers = self.registered.take();
+        watchers.drain(..).for_each(|watcher| watcher.changed(log));
         // Keep the allocation for the next watcher.
-        all.append(&mut self.all.borrow_mut());
-        self.all.replace(all);
+        watchers.append(&mut self.registered.borrow_mut());
+        self.registered.replace(watchers);
     }
 }
 
@@ -59,20 +59,20 @@ impl Partition {
     pub fn watch(&self, watcher: &Rc<dyn Watcher>) {
         self.remote().poll_source();
         self.update_read_state();
-        let mut all = self.watchers.all.borrow_mut();
-        if all.len() == all.capacity() {
+        let mut watchers = self.watchers.registered.borrow_mut();
+        if watchers.len() == watchers.capacity() {
             // Pruning only before the list would grow keeps the cost per call constant.
             let mut ids = BTreeSet::new();
-            all.retain(|it| it.id().is_some_and(|id| ids.insert(id)));
-            all.reserve(ids.len());
+            watchers.retain(|it| it.id().is_some_and(|id| ids.insert(id)));
+            watchers.reserve(ids.len());
         }
-        all.push(Rc::clone(watcher));
+        watchers.push(Rc::clone(watcher));
     }
 
     /// Returns whether a consumer relies on being notified.
     pub(crate) fn is_watched(&self) -> bool {
         self.watchers
-            .all
+            .registered
             .borrow()
             .iter()
             .any(|it| it.id().is_some())
@@ -92,7 +92,7 @@ impl Partition {
             readable_end: self.readable_end(),
             is_damaged: self.is_damaged(),
         };
-        if self.watchers.known.replace(state) != state {
+        if self.watchers.last_state.replace(state) != state {
             self.watchers.notify_all(self.id);
         }
     }

@@ -33,10 +33,10 @@ impl Partition {
         if self.member.is_waiting() {
             return self.rejoin_journal();
         }
-        if !self.wants_writer() || self.join_journal() {
+        if !self.needs_writer() || self.join_journal() {
             return;
         }
-        let Some(partition) = self.me.upgrade() else {
+        let Some(partition) = self.weak_self.upgrade() else {
             return;
         };
         self.writer.is_running.set(true);
@@ -46,23 +46,23 @@ impl Partition {
     }
 
     async fn run_writer(self: Rc<Self>) {
-        while self.wants_writer() && !self.join_journal() {
+        while self.needs_writer() && !self.join_journal() {
             if self.log.settings().write_caching || self.log.deferred_from().is_some() {
                 self.write_cached().await;
                 continue;
             }
-            if self.joins_first() {
+            if self.awaits_journal() {
                 self.write_to_log(None, pin!(self.joined())).await;
                 continue;
             }
-            let Some(turn) = self.turn().await else {
+            let Some(permit) = self.turn().await else {
                 continue;
             };
-            if turn.was_awaited() && self.join_journal() {
+            if permit.was_awaited() && self.join_journal() {
                 // The journal has become usable during the wait for the permit.
                 break;
             }
-            if self.joins_first() {
+            if self.awaits_journal() {
                 continue;
             }
             let own_write = Some(
@@ -70,7 +70,7 @@ impl Partition {
                     .journaling
                     .own_write(self.log.volatile_bytes()),
             );
-            match turn.is_for_one_write {
+            match permit.is_for_one_write {
                 true => {
                     self.write_to_log(own_write, pin!(self.log.write_next()))
                         .await
@@ -90,10 +90,10 @@ impl Partition {
             .deferred_from()
             .map_or(self.log.accepted_end(), |first| first.plus(1));
         self.linger(end).await;
-        let turn = self.turn().await;
+        let permit = self.turn().await;
         let writing = pin!(self.log.write_delayed(end, clock::timestamp()));
         self.write_to_log(None, writing).await;
-        drop(turn);
+        drop(permit);
     }
 
     /// Runs a write to the log's own files and settles frames as it progresses. Pin a large
@@ -148,7 +148,7 @@ impl Partition {
     }
 
     fn record_written(&self, writes: &Writes<'_>, own_write: Option<&OwnWrite>) {
-        let is_written = writes.reached(self.log.written_end());
+        let is_written = writes.record_written(self.log.written_end());
         if let Some(own_write) = own_write.filter(|_| is_written) {
             self.stats.count(Counter::LogWrites);
             own_write.done(self.log.volatile_bytes());
@@ -171,8 +171,8 @@ impl Partition {
 
     /// Starts a task that preallocates space in the log's file, if needed.
     fn prepare_space(&self) {
-        if self.log.wants_space()
-            && let Some(partition) = self.me.upgrade()
+        if self.log.needs_preallocation()
+            && let Some(partition) = self.weak_self.upgrade()
         {
             // The task keeps the partition alive. Otherwise the log could be reopened meanwhile and
             // have two writers.

@@ -11,7 +11,7 @@ use millrace_replication::cluster::{Broker, Cluster, MAX_PEER_ADDRESSES, PeerAdd
 use quinn::ConnectionId;
 
 /// Generates the initial connection ID for a connection attempt.
-pub(super) type FirstId = Arc<dyn Fn() -> ConnectionId + Send + Sync>;
+pub(super) type InitialCidGenerator = Arc<dyn Fn() -> ConnectionId + Send + Sync>;
 
 /// A candidate address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +26,9 @@ pub(super) struct BrokerAddress {
 impl BrokerAddress {
     /// Returns a generator of connection IDs that are routed to `shard`, or `None` if that shard is
     /// not known to exist.
-    pub(super) fn first_id(&self, shard: ShardId) -> Option<FirstId> {
+    pub(super) fn cid_generator(&self, shard: ShardId) -> Option<InitialCidGenerator> {
         let exists = shard.0 < self.shards.map_or(1, |it| it.get());
-        exists.then(|| Arc::new(move || initial_cid(shard)) as FirstId)
+        exists.then(|| Arc::new(move || initial_cid(shard)) as InitialCidGenerator)
     }
 }
 
@@ -76,7 +76,7 @@ impl Addresses {
     pub(super) fn learn(&mut self, image: &Cluster) -> Vec<BrokerId> {
         let addresses = image
             .brokers()
-            .filter_map(|broker| Some((broker.id, place_of(broker)?)));
+            .filter_map(|broker| Some((broker.id, address_of(broker)?)));
         let before = std::mem::replace(&mut self.registered, addresses.collect());
         let listeners = image
             .brokers()
@@ -85,12 +85,12 @@ impl Addresses {
         // An image supersedes the addresses that peers reported before it.
         self.learned
             .retain(|broker, _| !self.registered.contains_key(broker));
-        let mut gone = before;
-        gone.retain(|broker, _| !self.registered.contains_key(broker));
-        let brokers = gone.keys().copied().collect();
+        let mut removed = before;
+        removed.retain(|broker, _| !self.registered.contains_key(broker));
+        let brokers = removed.keys().copied().collect();
         // An unregistered broker may still be a voter, and the quorum may need its vote to remove
         // it.
-        self.remember(gone);
+        self.remember(removed);
         brokers
     }
 
@@ -109,8 +109,8 @@ impl Addresses {
         // A voter that has moved but could not register again is at its configured address. That
         // entry has no shard count, so an identical registered address is preferred.
         let mut addresses: Vec<&BrokerAddress> = Vec::new();
-        for known in [&self.learned, &self.registered, &self.voters] {
-            let address = known.get(&broker);
+        for source in [&self.learned, &self.registered, &self.voters] {
+            let address = source.get(&broker);
             let is_same = |address: &BrokerAddress, other: &BrokerAddress| {
                 (&address.host, address.port) == (&other.host, other.port)
             };
@@ -118,8 +118,8 @@ impl Addresses {
                 |address: &&BrokerAddress| !addresses.iter().any(|other| is_same(address, other));
             addresses.extend(address.filter(is_new));
         }
-        let turn = (nth as usize).checked_rem(addresses.len())?;
-        addresses.get(turn).copied()
+        let index = (nth as usize).checked_rem(addresses.len())?;
+        addresses.get(index).copied()
     }
 
     /// Merges addresses reported by another broker or found in this broker's log. The latest report
@@ -141,7 +141,7 @@ impl Addresses {
     }
 }
 
-fn place_of(broker: &Broker) -> Option<BrokerAddress> {
+fn address_of(broker: &Broker) -> Option<BrokerAddress> {
     let quic = broker.endpoint(QUIC_LISTENER)?;
     Some(BrokerAddress {
         host: quic.host.clone(),
@@ -158,11 +158,11 @@ mod tests {
     use millrace_replication::cluster::{Command, Endpoint, FeatureRange, Registration};
     use millrace_replication::quorum::Index;
 
-    const ONE: BrokerId = BrokerId(1);
-    const TWO: BrokerId = BrokerId(2);
+    const BROKER_1: BrokerId = BrokerId(1);
+    const BROKER_2: BrokerId = BrokerId(2);
 
     fn voters() -> Vec<Voter> {
-        [(ONE, 9001), (TWO, 9002)]
+        [(BROKER_1, 9001), (BROKER_2, 9002)]
             .map(|(broker, port)| Voter {
                 broker,
                 host: "voter".into(),
@@ -174,7 +174,7 @@ mod tests {
     /// Returns an image in which broker 1 has registered with two shards.
     fn image(host: &str, port: u16) -> Cluster {
         let mut image = Cluster::default();
-        let found = Command::CreateCluster {
+        let create = Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: 1,
         };
@@ -185,7 +185,7 @@ mod tests {
         };
         let register = Command::Register(Registration {
             cluster: ClusterId([1; 16]),
-            id: ONE,
+            id: BROKER_1,
             incarnation: IncarnationId([2; 16]),
             clean_from: None,
             rack: None,
@@ -193,7 +193,7 @@ mod tests {
             shards: 2,
             features: FeatureRange { least: 1, most: 1 },
         });
-        image.apply(Index(1), &found).unwrap();
+        image.apply(Index(1), &create).unwrap();
         image.apply(Index(2), &register).unwrap();
         image
     }
@@ -201,14 +201,14 @@ mod tests {
     #[test]
     fn voters_are_known_before_any_registration() {
         let addresses = Addresses::new(&voters());
-        let address = addresses.of(TWO, 0).unwrap();
+        let address = addresses.of(BROKER_2, 0).unwrap();
         assert_eq!((address.host.as_str(), address.port), ("voter", 9002));
         assert!(
-            address.first_id(ShardId(0)).is_some(),
+            address.cid_generator(ShardId(0)).is_some(),
             "the first shard is always there"
         );
         assert!(
-            address.first_id(ShardId(1)).is_none(),
+            address.cid_generator(ShardId(1)).is_none(),
             "how many there are is not known"
         );
         assert_eq!(addresses.of(BrokerId(3), 0), None);
@@ -218,18 +218,18 @@ mod tests {
     fn a_registered_address_overrides_the_configuration() {
         let mut addresses = Addresses::new(&voters());
         assert!(addresses.learn(&image("moved", 7)).is_empty());
-        let address = addresses.of(ONE, 0).unwrap();
+        let address = addresses.of(BROKER_1, 0).unwrap();
         assert_eq!((address.host.as_str(), address.port), ("moved", 7));
-        assert!(address.first_id(ShardId(1)).is_some());
-        assert!(address.first_id(ShardId(2)).is_none());
-        assert_eq!(addresses.kafka_port(ONE), Some(1));
-        assert_eq!(addresses.kafka_port(TWO), None);
-        let address = addresses.of(ONE, 1).unwrap();
+        assert!(address.cid_generator(ShardId(1)).is_some());
+        assert!(address.cid_generator(ShardId(2)).is_none());
+        assert_eq!(addresses.kafka_port(BROKER_1), Some(1));
+        assert_eq!(addresses.kafka_port(BROKER_2), None);
+        let address = addresses.of(BROKER_1, 1).unwrap();
         assert_eq!(address.port, 9001, "the other place in turn");
         addresses.learn(&image("voter", 9001));
         assert_eq!(
-            addresses.of(ONE, 0),
-            addresses.of(ONE, 1),
+            addresses.of(BROKER_1, 0),
+            addresses.of(BROKER_1, 1),
             "they are the same place"
         );
     }
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn learned_addresses_apply_until_an_image_arrives() {
         let address = |port| PeerAddress {
-            broker: ONE,
+            broker: BROKER_1,
             host: "told".into(),
             port,
             shards: 3,
@@ -245,10 +245,16 @@ mod tests {
         let mut addresses = Addresses::new(&voters());
         addresses.add_addresses(&[address(5)]);
         let ports = |addresses: &Addresses| {
-            [0, 1, 2].map(|nth| addresses.of(ONE, nth).map(|location| location.port))
+            [0, 1, 2].map(|nth| addresses.of(BROKER_1, nth).map(|location| location.port))
         };
         assert_eq!(ports(&addresses), [Some(5), Some(9001), Some(5)]);
-        assert!(addresses.of(ONE, 0).unwrap().first_id(ShardId(2)).is_some());
+        assert!(
+            addresses
+                .of(BROKER_1, 0)
+                .unwrap()
+                .cid_generator(ShardId(2))
+                .is_some()
+        );
         addresses.add_addresses(&[address(6)]);
         assert_eq!(ports(&addresses), [Some(6), Some(9001), Some(6)]);
         addresses.learn(&image("moved", 7));
@@ -259,9 +265,12 @@ mod tests {
     fn a_departed_broker_is_reported_once_and_stays_reachable() {
         let mut addresses = Addresses::new(&[]);
         addresses.learn(&image("a", 1));
-        assert_eq!(addresses.learn(&Cluster::default()), [ONE]);
+        assert_eq!(addresses.learn(&Cluster::default()), [BROKER_1]);
         assert!(addresses.learn(&Cluster::default()).is_empty());
-        assert_eq!(addresses.registered(ONE), None);
-        assert_eq!(addresses.of(ONE, 0).map(|address| address.port), Some(1));
+        assert_eq!(addresses.registered(BROKER_1), None);
+        assert_eq!(
+            addresses.of(BROKER_1, 0).map(|address| address.port),
+            Some(1)
+        );
     }
 }

@@ -19,7 +19,7 @@ use millrace_runtime::sleep;
 use millrace_wire::PeerName;
 use quinn::{ClientConfig, Endpoint};
 
-use super::addresses::FirstId;
+use super::addresses::InitialCidGenerator;
 use super::{PeerError, Peers};
 
 /// Timeout for one handshake. It covers three retransmissions of a lost datagram, and reaches a
@@ -37,7 +37,7 @@ struct Target {
     name: PeerName,
     #[cfg(feature = "simulated")]
     shard: ShardId,
-    first_id: FirstId,
+    cid_generator: InitialCidGenerator,
 }
 
 impl Peers {
@@ -57,9 +57,9 @@ impl Peers {
                 .addresses
                 .borrow()
                 .registered(broker)?
-                .first_id(shard)
+                .cid_generator(shard)
         };
-        let first_id = location.first_id(shard).or_else(registered);
+        let first_id = location.cid_generator(shard).or_else(registered);
         let target = Target {
             name: PeerName {
                 broker,
@@ -67,21 +67,21 @@ impl Peers {
             },
             #[cfg(feature = "simulated")]
             shard,
-            first_id: first_id.ok_or(PeerError::NoSuchShard { broker, shard })?,
+            cid_generator: first_id.ok_or(PeerError::NoSuchShard { broker, shard })?,
         };
         let resolved = self.0.resolver.resolve(&location.host, location.port).await;
         let (target, host) = (&target, &location.host);
-        let handshake = |(turn, address): (u32, SocketAddr)| {
+        let handshake = |(index, address): (u32, SocketAddr)| {
             Box::pin(async move {
-                if turn > 0 {
-                    sleep(NEXT_ADDRESS_DELAY * turn).await;
+                if index > 0 {
+                    sleep(NEXT_ADDRESS_DELAY * index).await;
                 }
-                let late = async {
+                let timeout = async {
                     sleep(HANDSHAKE_TIMEOUT).await;
                     let host = host.clone();
-                    Err(PeerError::Late { broker, host })
+                    Err(PeerError::TimedOut { broker, host })
                 };
-                let connection = or(self.handshake(target, address), late).await?;
+                let connection = or(self.handshake(target, address), timeout).await?;
                 Ok::<_, PeerError>((connection, address))
             })
         };
@@ -113,12 +113,12 @@ impl Peers {
                 .await;
         }
         let broker = target.name.broker;
-        let mut transport = TransportLimits::peer().to_quinn_towards(address.ip());
+        let mut transport = TransportLimits::peer().to_quinn_for(address.ip());
         transport.initial_rtt(INITIAL_RTT);
         let mut config = ClientConfig::new(self.0.identity.client());
         config
             .transport_config(Arc::new(transport))
-            .initial_dst_cid_provider(Arc::clone(&target.first_id));
+            .initial_dst_cid_provider(Arc::clone(&target.cid_generator));
         let unreachable = |reason: String| PeerError::Unreachable {
             broker,
             address,
@@ -129,7 +129,7 @@ impl Peers {
             .connect_with(config, address, &target.name.to_string())
             .map_err(|error| unreachable(error.to_string()))?;
         let connected = connecting.await;
-        let connection = connected.map_err(|error| match PeerFault::of(&error) {
+        let connection = connected.map_err(|error| match PeerFault::from_error(&error) {
             Some(fault) => PeerError::Certificate {
                 broker,
                 address,
@@ -150,29 +150,30 @@ impl Peers {
     ) -> Result<Connection, PeerError> {
         /// Idle timeout for a silent peer, as in `TransportLimits::peer`.
         const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-        let own = self.0.identity.name().to_string();
-        let called = millrace_net::transport::call(address, shard, Some(&own), IDLE_TIMEOUT).await;
+        let local_name = self.0.identity.name().to_string();
+        let result =
+            millrace_net::transport::call(address, shard, Some(&local_name), IDLE_TIMEOUT).await;
         let unreachable = |reason: String| PeerError::Unreachable {
             broker: expected.broker,
             address,
             reason,
         };
-        let connection = called.map_err(|error| unreachable(error.to_string()))?;
-        match millrace_net::proven_peer(&connection) {
+        let connection = result.map_err(|error| unreachable(error.to_string()))?;
+        match millrace_net::authenticated_peer(&connection) {
             Some(name) if name == expected => Ok(connection),
             other => Err(unreachable(format!("{other:?} answers"))),
         }
     }
 
     fn endpoint(&self, address: SocketAddr) -> Result<&Endpoint, PeerError> {
-        let (cell, any): (_, SocketAddr) = match address {
+        let (cell, wildcard): (_, SocketAddr) = match address {
             SocketAddr::V4(_) => (&self.0.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
             SocketAddr::V6(_) => (&self.0.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
         };
         if let Some(endpoint) = cell.get() {
             return Ok(endpoint);
         }
-        let endpoint = outgoing_endpoint(any, self.0.runtime.clone());
+        let endpoint = outgoing_endpoint(wildcard, self.0.runtime.clone());
         let endpoint = endpoint.map_err(|error| PeerError::Socket(error.to_string()))?;
         Ok(cell.get_or_init(|| endpoint))
     }

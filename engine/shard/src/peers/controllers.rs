@@ -33,7 +33,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_STREAM: Duration = Duration::from_secs(60);
 
 /// Backoff after a peer rejects the stream.
-const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(1);
+const REJECTION_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The transport from shard 0 to the controllers of the other brokers.
 pub struct ControllerPeers {
@@ -82,12 +82,12 @@ impl PeerTransport for ControllerPeers {
     }
 
     async fn call(&self, to: BrokerId, request: Bytes) -> Result<Bytes, Rejection> {
-        let late = async {
+        let timeout = async {
             sleep(CALL_TIMEOUT).await;
             let message = format!("broker {to} did not answer in time");
             Err(Rejection::new(ErrorCode::RequestTimedOut, message))
         };
-        or(self.send_request(to, request), late).await
+        or(self.send_request(to, request), timeout).await
     }
 
     async fn is_gone(&self, broker: BrokerId) -> bool {
@@ -135,7 +135,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
             }
             // The next iteration reconnects or gives up.
             StreamEnd::Lost => {}
-            StreamEnd::Renamed => drop(send.finish()),
+            StreamEnd::ClaimChanged => drop(send.finish()),
             StreamEnd::Rejected(code) => {
                 match code {
                     // The peer is shutting down and sends this code to all brokers.
@@ -146,7 +146,7 @@ async fn serve(peers: &Peers, to: BrokerId, claim: &Cell<FoundingClaim>, peer_qu
                         millrace_log::warn!(broker = %to, ?code, "a peer refused quorum messages");
                     }
                 }
-                sleep(PAUSE_AFTER_REJECTION).await;
+                sleep(REJECTION_BACKOFF).await;
                 peer_queue.clear();
                 return;
             }
@@ -161,7 +161,7 @@ enum StreamEnd {
     /// The connection broke.
     Lost,
     /// This broker's founding claim has changed.
-    Renamed,
+    ClaimChanged,
     /// The peer rejected the stream.
     Rejected(ErrorCode),
 }
@@ -183,10 +183,10 @@ async fn send_request(
         return ended(error);
     }
     loop {
-        let more = peer_queue.more.notified();
+        let pushed = peer_queue.pushed.notified();
         loop {
             if claim.get() != claimed {
-                return StreamEnd::Renamed;
+                return StreamEnd::ClaimChanged;
             }
             let Some(batch) = peer_queue.take() else {
                 break;
@@ -195,8 +195,8 @@ async fn send_request(
                 return ended(error);
             }
         }
-        let more = async {
-            more.await;
+        let pushed = async {
+            pushed.await;
             None
         };
         let idle = async {
@@ -210,7 +210,7 @@ async fn send_request(
                 _ => StreamEnd::Lost,
             })
         };
-        if let Some(end) = or(more, or(stopped, idle)).await {
+        if let Some(end) = or(pushed, or(stopped, idle)).await {
             return end;
         }
     }
@@ -228,7 +228,7 @@ async fn finish(_connection: PeerConnection, mut send: SendStream) {
     let _ = send.finish();
     let _ = or(
         async { drop(send.stopped().await) },
-        sleep(PAUSE_AFTER_REJECTION),
+        sleep(REJECTION_BACKOFF),
     )
     .await;
 }

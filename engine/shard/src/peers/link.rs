@@ -17,14 +17,14 @@ use super::{PeerError, Peers};
 use crate::notice::Notify;
 
 /// Backoff after the first failed attempt. It doubles with each consecutive failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Maximum backoff. A returning broker is reached within this time, and retries to an absent one
 /// stay cheap.
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Maximum backoff after an error that an operator has to fix.
-const MAX_PAUSE_FOR_OPERATOR: Duration = Duration::from_secs(5);
+const MAX_OPERATOR_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A connection that breaks within this time counts as a failed attempt: with TLS 1.3, the client
 /// learns that its certificate is rejected only after its handshake has completed.
@@ -163,7 +163,7 @@ impl Link {
             return Some(live.handle());
         };
         let live = state.live.take().expect("the entry was just checked");
-        self.lost(&mut state, &live, &reason);
+        self.record_disconnect(&mut state, &live, &reason);
         None
     }
 
@@ -171,7 +171,7 @@ impl Link {
     async fn establish(self: &Rc<Self>, peers: &Peers) -> Result<PeerConnection, PeerError> {
         self.is_connecting.set(true);
         let _making = ConnectGuard(self);
-        self.pause().await;
+        self.wait_for_backoff().await;
         let nth = self.state.borrow().failures;
         let outcome = peers.attempt(self.broker, self.shard, nth).await;
         self.attempts.set(self.attempts.get() + 1);
@@ -186,33 +186,33 @@ impl Link {
                 };
                 let handle = live.handle();
                 let users = Rc::downgrade(&live.users);
-                peers.spawn(end_when_idle(live.connection.clone(), users));
+                peers.spawn(close_when_idle(live.connection.clone(), users));
                 state.live = Some(live);
                 // The failure count is reset only if the connection lasts for a while.
                 state.error = None;
                 Ok(handle)
             }
             Err(error) => {
-                self.failed(&mut state, error.clone());
+                self.record_failure(&mut state, error.clone());
                 Err(error)
             }
         }
     }
 
     /// Waits for the backoff from earlier failures.
-    async fn pause(&self) {
+    async fn wait_for_backoff(&self) {
         let not_before = self.state.borrow_mut().not_before.take();
-        let left = not_before.map(|at| at.saturating_duration_since(millrace_runtime::now()));
-        if let Some(left) = left.filter(|left| !left.is_zero()) {
-            sleep(left).await;
+        let remaining = not_before.map(|at| at.saturating_duration_since(millrace_runtime::now()));
+        if let Some(remaining) = remaining.filter(|remaining| !remaining.is_zero()) {
+            sleep(remaining).await;
         }
     }
 
     /// Records the end of a connection.
-    fn lost(&self, state: &mut State, live: &Live, reason: &ConnectionError) {
+    fn record_disconnect(&self, state: &mut State, live: &Live, reason: &ConnectionError) {
         let address = live.connection.remote_address();
         millrace_log::debug!(broker = %self.broker, shard = %self.shard, %address, %reason, "lost the connection to a peer");
-        let fault = PeerFault::of(reason);
+        let fault = PeerFault::from_error(reason);
         let was_short = millrace_runtime::elapsed(live.since) < MIN_CONNECTION_AGE;
         if fault.is_none() && (!was_short || *reason == ConnectionError::LocallyClosed) {
             state.failures = 0;
@@ -231,16 +231,16 @@ impl Link {
                 reason: reason.to_string(),
             },
         };
-        self.failed(state, error);
+        self.record_failure(state, error);
     }
 
-    fn failed(&self, state: &mut State, error: PeerError) {
+    fn record_failure(&self, state: &mut State, error: PeerError) {
         // Log prominently only for the link to shard 0, and only the first of consecutive failures
         // or the first that needs an operator.
         let was_urgent = state.error.as_ref().is_some_and(PeerError::needs_operator);
         let is_repeated = state.failures > 0 && (was_urgent || !error.needs_operator());
-        let known = is_repeated || self.shard != ShardId(0);
-        match (known, error.needs_operator()) {
+        let is_reported = is_repeated || self.shard != ShardId(0);
+        match (is_reported, error.needs_operator()) {
             (false, true) => millrace_log::warn!(%error, "a peer was not reached"),
             (false, false) => millrace_log::info!(%error, "a peer was not reached"),
             (true, _) => {
@@ -248,7 +248,7 @@ impl Link {
             }
         }
         state.failures = state.failures.saturating_add(1);
-        let pause = pause_after(state.failures, error.needs_operator());
+        let pause = backoff_after(state.failures, error.needs_operator());
         state.not_before = Some(millrace_runtime::now() + pause);
         state.error = Some(error);
     }
@@ -265,19 +265,21 @@ impl Live {
 
 /// Returns the backoff after `failures` consecutive failures. Jitter reduces it by up to half, so
 /// that brokers do not all reconnect at once.
-fn pause_after(failures: u32, needs_operator: bool) -> Duration {
-    let longest = match needs_operator {
-        true => MAX_PAUSE_FOR_OPERATOR,
-        false => MAX_PAUSE,
+fn backoff_after(failures: u32, needs_operator: bool) -> Duration {
+    let max_backoff = match needs_operator {
+        true => MAX_OPERATOR_BACKOFF,
+        false => MAX_BACKOFF,
     };
     let doublings = failures.saturating_sub(1).min(16);
-    let pause = FIRST_PAUSE.saturating_mul(1 << doublings).min(longest);
-    let chance = f64::from(millrace_runtime::random() as u32) / f64::from(u32::MAX);
-    pause.mul_f64(1.0 - chance / 2.0)
+    let pause = INITIAL_BACKOFF
+        .saturating_mul(1 << doublings)
+        .min(max_backoff);
+    let jitter = f64::from(millrace_runtime::random() as u32) / f64::from(u32::MAX);
+    pause.mul_f64(1.0 - jitter / 2.0)
 }
 
 /// Closes the connection once it has no handles and no traffic.
-async fn end_when_idle(connection: Connection, users: Weak<()>) {
+async fn close_when_idle(connection: Connection, users: Weak<()>) {
     let mut before = None;
     loop {
         let ended = async {
@@ -292,14 +294,14 @@ async fn end_when_idle(connection: Connection, users: Weak<()>) {
             return;
         }
         let stats = connection.stats();
-        let passed = (stats.frame_tx.stream, stats.frame_rx.stream);
+        let frame_counts = (stats.frame_tx.stream, stats.frame_rx.stream);
         // The link itself holds one reference.
-        let is_held = users.strong_count() > 1;
-        if !is_held && before == Some(passed) {
+        let is_in_use = users.strong_count() > 1;
+        if !is_in_use && before == Some(frame_counts) {
             connection.close(VarInt::from_u32(0), b"the connection is unused");
             return;
         }
-        before = Some(passed);
+        before = Some(frame_counts);
     }
 }
 
@@ -309,14 +311,14 @@ mod tests {
 
     #[test]
     fn backoff_grows_to_its_maximum() {
-        for (failures, longest) in [(1, 50), (2, 100), (3, 200), (9, 500), (u32::MAX, 500)] {
-            let longest = Duration::from_millis(longest);
-            let pause = pause_after(failures, false);
+        for (failures, max_backoff) in [(1, 50), (2, 100), (3, 200), (9, 500), (u32::MAX, 500)] {
+            let max_backoff = Duration::from_millis(max_backoff);
+            let pause = backoff_after(failures, false);
             assert!(
-                pause >= longest / 2 && pause <= longest,
+                pause >= max_backoff / 2 && pause <= max_backoff,
                 "{failures}: {pause:?}"
             );
         }
-        assert!(pause_after(20, true) > MAX_PAUSE);
+        assert!(backoff_after(20, true) > MAX_BACKOFF);
     }
 }

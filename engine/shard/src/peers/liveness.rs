@@ -61,7 +61,7 @@ impl Liveness {
             watch = connect(peers, broker).await;
         }
         if let Some(Watch::Connected(stream)) = &watch
-            && ends(stream).await
+            && closes_during_watch(stream).await
         {
             (self.set_suspected)(broker, true);
             watch = Some(Watch::paused());
@@ -100,23 +100,23 @@ async fn connect(peers: &Peers, broker: BrokerId) -> Option<Watch> {
         }
         Watch::paused()
     };
-    let over = async {
+    let timeout = async {
         sleep(CONNECT_TIMEOUT).await;
         Watch::paused()
     };
-    Some(or(connected, over).await)
+    Some(or(connected, timeout).await)
 }
 
 /// Returns whether the connection closes before the watch ends.
-async fn ends(stream: &TcpSocket) -> bool {
+async fn closes_during_watch(stream: &TcpSocket) -> bool {
     let ended = async {
         // Unexpected data counts as a close, because a working listener sends none.
         stream.readable().await;
         true
     };
-    let over = async {
+    let timeout = async {
         sleep(WATCH).await;
         false
     };
-    or(ended, over).await
+    or(ended, timeout).await
 }

@@ -47,7 +47,7 @@ use millrace_model::{BrokerId, ClusterId, ShardId};
 use millrace_net::task_watch::{Work, named};
 use millrace_net::tls::{PeerFault, TlsError};
 use millrace_net::transport::Connection;
-use millrace_net::{PeerIdentity, ShardRuntime, proven_peer};
+use millrace_net::{PeerIdentity, ShardRuntime, authenticated_peer};
 use millrace_replication::cluster::{Cluster, PeerAddress};
 use millrace_runtime::{Class, spawn};
 use millrace_wire::PeerName;
@@ -126,7 +126,7 @@ pub enum PeerError {
     },
     /// The connection attempt timed out.
     #[error("broker {broker} at {host} does not answer")]
-    Late {
+    TimedOut {
         /// The broker.
         broker: BrokerId,
         /// The host that was tried.
@@ -214,14 +214,14 @@ impl Peers {
     /// Updates broker addresses from a cluster image, and closes the connections to brokers that
     /// have left.
     pub fn learn(&self, image: &Cluster) {
-        let gone = self.0.addresses.borrow_mut().learn(image);
+        let removed = self.0.addresses.borrow_mut().learn(image);
         self.0.resolver.forget_unused();
         self.0.links.borrow_mut().retain(|(broker, _), link| {
-            let stays = !gone.contains(broker);
-            if !stays {
+            let is_member = !removed.contains(broker);
+            if !is_member {
                 link.close("the broker has left the cluster");
             }
-            stays
+            is_member
         });
     }
 
@@ -251,8 +251,8 @@ impl Peers {
     /// Returns the remote end's broker ID if its certificate identifies it as a broker of this
     /// cluster.
     #[must_use]
-    pub fn proven_broker(&self, connection: &Connection) -> Option<BrokerId> {
-        let name = proven_peer(connection)?;
+    pub fn authenticated_broker(&self, connection: &Connection) -> Option<BrokerId> {
+        let name = authenticated_peer(connection)?;
         (name.cluster == self.cluster()).then_some(name.broker)
     }
 

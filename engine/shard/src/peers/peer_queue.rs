@@ -28,7 +28,7 @@ const _: () = assert!(quorum::MAX_MESSAGE_LEN <= millrace_wire::MAX_MESSAGE_LEN)
 pub(super) struct PeerQueue {
     waiting: RefCell<VecDeque<Bytes>>,
     bytes: Cell<usize>,
-    pub(super) more: Notify,
+    pub(super) pushed: Notify,
     /// Whether a task is draining the queue.
     pub(super) is_served: Cell<bool>,
 }
@@ -53,7 +53,7 @@ impl PeerQueue {
                 .expect("a single message is within the limits");
             self.bytes.set(self.bytes.get() - oldest.len());
         }
-        self.more.notify();
+        self.pushed.notify();
     }
 
     /// Removes the oldest messages and returns them in wire format, or `None` if the queue is
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
     use millrace_wire::QuorumReader;
 
-    fn taken(peer_queue: &PeerQueue) -> Vec<Bytes> {
+    fn drain(peer_queue: &PeerQueue) -> Vec<Bytes> {
         let (mut reader, mut messages) = (QuorumReader::default(), Vec::new());
         while let Some(batch) = peer_queue.take() {
             reader.push(batch);
@@ -102,7 +102,7 @@ mod tests {
         for message in ["a", "", "b"] {
             peer_queue.push(Bytes::from_static(message.as_bytes()));
         }
-        assert_eq!(taken(&peer_queue), ["a", "", "b"]);
+        assert_eq!(drain(&peer_queue), ["a", "", "b"]);
         assert!(peer_queue.take().is_none());
     }
 
@@ -113,9 +113,9 @@ mod tests {
         for number in 0..messages {
             peer_queue.push(Bytes::copy_from_slice(&number.to_be_bytes()));
         }
-        let taken = taken(&peer_queue);
-        assert_eq!(taken.len(), MAX_MESSAGES);
-        assert_eq!(taken[0], 10_u32.to_be_bytes()[..]);
+        let drained = drain(&peer_queue);
+        assert_eq!(drained.len(), MAX_MESSAGES);
+        assert_eq!(drained[0], 10_u32.to_be_bytes()[..]);
     }
 
     #[test]
@@ -127,8 +127,8 @@ mod tests {
         }
         assert!(peer_queue.bytes.get() <= MAX_BYTES);
         peer_queue.push(Bytes::from(vec![7; quorum::MAX_MESSAGE_LEN + 1]));
-        let taken = taken(&peer_queue);
-        assert_eq!(taken.len(), MAX_BYTES / quorum::MAX_MESSAGE_LEN);
+        let messages = drain(&peer_queue);
+        assert_eq!(messages.len(), MAX_BYTES / quorum::MAX_MESSAGE_LEN);
         assert_eq!(peer_queue.bytes.get(), 0);
     }
 }

@@ -50,11 +50,11 @@ async fn is_refused(address: SocketAddr) -> bool {
 
 /// Sends a probe from a new socket, which cannot hold an error from an earlier probe.
 fn port_probe(address: SocketAddr) -> io::Result<UdpSocket> {
-    let any: SocketAddr = match address {
+    let wildcard: SocketAddr = match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(any)?;
+    let socket = UdpSocket::bind(wildcard)?;
     socket.set_nonblocking(true)?;
     socket.connect(address)?;
     socket.send(&PROBE)?;
@@ -84,8 +84,8 @@ mod tests {
 
     #[test]
     fn a_closed_port_is_detected() {
-        for any in ["127.0.0.1:0", "[::1]:0"] {
-            let socket = UdpSocket::bind(any).unwrap();
+        for bind_address in ["127.0.0.1:0", "[::1]:0"] {
+            let socket = UdpSocket::bind(bind_address).unwrap();
             let address = socket.local_addr().unwrap();
             let probes = async {
                 assert!(!is_refused(address).await, "{address} is taken");

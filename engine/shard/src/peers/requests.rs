@@ -56,7 +56,7 @@ impl Peers {
         request: Result<Bytes, EncodeError>,
     ) -> Result<Response, Rejection> {
         let connection = self.connection(to, shard).await;
-        let connection = connection.map_err(|error| not_reached(&error))?;
+        let connection = connection.map_err(|error| unreachable_error(&error))?;
         let request = request
             .map_err(|error| Rejection::new(ErrorCode::InvalidRequest, error.to_string()))?;
         let lost = |reason: String| {
@@ -88,12 +88,12 @@ impl Peers {
     }
 }
 
-fn not_reached(error: &PeerError) -> Rejection {
+fn unreachable_error(error: &PeerError) -> Rejection {
     Rejection::new(ErrorCode::BrokerNotAvailable, error.to_string())
 }
 
-pub fn unexpected_response(broker: BrokerId, what: &str) -> Rejection {
-    let message = format!("broker {broker} violated the protocol: {what}");
+pub fn unexpected_response(broker: BrokerId, description: &str) -> Rejection {
+    let message = format!("broker {broker} violated the protocol: {description}");
     Rejection::new(ErrorCode::UnknownServerError, message)
 }
 

@@ -35,7 +35,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const UNUSED_AFTER: Duration = Duration::from_secs(600);
 
 /// Number of names that are kept however old they are.
-const KEPT_NAMES: usize = 1_024;
+const MIN_RETAINED_NAMES: usize = 1_024;
 
 /// A blocking lookup. The port of the returned addresses is ignored.
 type Lookup = fn(&str) -> io::Result<Vec<SocketAddr>>;
@@ -122,7 +122,7 @@ impl Resolver {
     /// Bounds the cache in a cluster whose brokers keep getting new names.
     pub(super) fn forget_unused(&self) {
         let mut names = self.names.borrow_mut();
-        if names.len() > KEPT_NAMES {
+        if names.len() > MIN_RETAINED_NAMES {
             names.retain(|_, name| !name.state.borrow().is_due(UNUSED_AFTER));
         }
     }
@@ -166,8 +166,8 @@ impl State {
 }
 
 async fn look_up(name: Rc<Name>, host: String, lookup: Lookup) {
-    let wanted = host.clone();
-    let found = detached(move || lookup(&wanted)).await.and_then(|it| it);
+    let host_name = host.clone();
+    let result = detached(move || lookup(&host_name)).await.and_then(|it| it);
     let mut state = name.state.borrow_mut();
     let elapsed = state.running_for();
     if elapsed > FIRST_WAIT && !state.is_slow {
@@ -178,7 +178,7 @@ async fn look_up(name: Rc<Name>, host: String, lookup: Lookup) {
         );
     }
     (state.is_running, state.is_slow) = (false, elapsed > FIRST_WAIT);
-    state.error = match found {
+    state.error = match result {
         Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
         Ok(mut addresses) => {
             // Brokers listen on IPv4 by default.
@@ -230,12 +230,12 @@ mod tests {
     fn the_system_resolves_names_and_addresses_need_no_lookup() {
         let test = async {
             let resolver = Resolver::default();
-            let found = resolver.resolve("::1", 7).await;
-            assert_eq!(found.addresses, addresses(&["[::1]:7"]));
+            let resolved = resolver.resolve("::1", 7).await;
+            assert_eq!(resolved.addresses, addresses(&["[::1]:7"]));
             assert!(resolver.names.borrow().is_empty());
             while resolver.resolve("localhost", 7).await.failure.is_some() {}
-            let found = resolver.cached("localhost", 7);
-            assert!(found[0].ip().is_loopback() && found[0].port() == 7);
+            let resolved = resolver.cached("localhost", 7);
+            assert!(resolved[0].ip().is_loopback() && resolved[0].port() == 7);
         };
         millrace_runtime::run(Kind::Uring, test).unwrap();
     }
@@ -247,23 +247,23 @@ mod tests {
                 lookup: scripted,
                 ..Resolver::default()
             };
-            let found = resolver.resolve("slow", 7).await;
-            assert!(found.addresses.is_empty());
-            assert!(found.failure.unwrap().contains("name server"));
+            let resolved = resolver.resolve("slow", 7).await;
+            assert!(resolved.addresses.is_empty());
+            assert!(resolved.failure.unwrap().contains("name server"));
 
             // Other names do not wait behind it.
             while resolver.resolve("both", 7).await.failure.is_some() {}
-            let both = addresses(&["10.0.0.1:7", "[fd00::1]:7"]);
-            assert_eq!(resolver.cached("both", 7), both);
+            let dual_stack = addresses(&["10.0.0.1:7", "[fd00::1]:7"]);
+            assert_eq!(resolver.cached("both", 7), dual_stack);
 
             complete_lookup(&resolver, Ok(addresses(&["10.0.0.2:0"]))).await;
-            let known = addresses(&["10.0.0.2:7"]);
-            assert_eq!(resolver.resolve("slow", 7).await.addresses, known);
+            let cached = addresses(&["10.0.0.2:7"]);
+            assert_eq!(resolver.resolve("slow", 7).await.addresses, cached);
 
             complete_lookup(&resolver, Err(io::Error::other("no such name"))).await;
-            let found = resolver.resolve("slow", 7).await;
-            assert_eq!(found.addresses, known);
-            assert_eq!(found.failure.as_deref(), Some("no such name"));
+            let resolved = resolver.resolve("slow", 7).await;
+            assert_eq!(resolved.addresses, cached);
+            assert_eq!(resolved.failure.as_deref(), Some("no such name"));
 
             complete_lookup(&resolver, Ok(addresses(&["10.0.0.3:0"]))).await;
             let state = Rc::clone(&resolver.names.borrow()["slow"]);

@@ -75,7 +75,7 @@ impl Access {
     pub fn requires_login_on(&self, listener: &KafkaListener) -> bool {
         match listener.protocol {
             ListenerProtocol::Adaptive => self.requires_logins(),
-            _ => !listener.admits_anonymous() || self.setup.get().mode == Mode::Required,
+            _ => !listener.allows_anonymous() || self.setup.get().mode == Mode::Required,
         }
     }
 
@@ -139,14 +139,14 @@ impl Access {
 /// Returns the deletions that the controller must reject with this configuration.
 pub(super) fn guard(config: &Config) -> AccessGuard {
     let configured = setup(&Cluster::default(), config, &config.kafka_listeners());
-    let storing = |has_users, has_acls| AccessSetup {
+    let setup_with = |has_users, has_acls| AccessSetup {
         has_users,
         has_acls,
         ..configured
     };
     AccessGuard {
-        keeps_last_user: [false, true].map(|acls| storing(true, acls).last_user().is_some()),
-        keeps_last_acl: [false, true].map(|users| storing(users, true).needs_an_acl()),
+        keeps_last_user: [false, true].map(|acls| setup_with(true, acls).last_user().is_some()),
+        keeps_last_acl: [false, true].map(|users| setup_with(users, true).needs_an_acl()),
     }
 }
 
@@ -157,7 +157,7 @@ pub fn jaas_users_of(listeners: &[KafkaListener]) -> JaasUsers {
 }
 
 fn setup(cluster: &Cluster, config: &Config, listeners: &[KafkaListener]) -> AccessSetup {
-    let takes_certificates = |listener: &KafkaListener| {
+    let accepts_certificates = |listener: &KafkaListener| {
         listener.tls.client_auth != ClientAuth::None
             && matches!(
                 listener.protocol,
@@ -175,7 +175,7 @@ fn setup(cluster: &Cluster, config: &Config, listeners: &[KafkaListener]) -> Acc
         has_authorizer: config.has_authorizer,
         has_issuer: config.has_issuer(),
         has_jaas_users: listeners.iter().any(|it| !it.plain_users.is_empty()),
-        has_client_ca: listeners.iter().any(takes_certificates),
+        has_client_ca: listeners.iter().any(accepts_certificates),
         has_bootstrap_user: config.bootstrap_user.0.is_some(),
         has_super_users: !config.super_users.0.is_empty(),
         has_users: cluster.users().len() > 0,
@@ -185,7 +185,7 @@ fn setup(cluster: &Cluster, config: &Config, listeners: &[KafkaListener]) -> Acc
 
 fn classify(listeners: &[KafkaListener]) -> Listeners {
     let is_adaptive = |it: &KafkaListener| it.protocol == ListenerProtocol::Adaptive;
-    let anonymous = listeners.iter().filter(|it| it.admits_anonymous()).count();
+    let anonymous = listeners.iter().filter(|it| it.allows_anonymous()).count();
     match (listeners.iter().all(is_adaptive), anonymous) {
         (true, _) if anonymous == listeners.len() => Listeners::Adaptive,
         (true, _) => Listeners::AdaptiveWithCertificates,
@@ -209,9 +209,9 @@ impl SharedRules {
         let lock = || self.indexed.lock().unwrap_or_else(PoisonError::into_inner);
         let acls_version = cluster.acls_version();
         let is_same =
-            |known: &&Indexed| known.acls_version == acls_version && known.policy == policy;
-        if let Some(known) = lock().as_ref().filter(is_same) {
-            return Arc::clone(&known.rules);
+            |cached: &&Indexed| cached.acls_version == acls_version && cached.policy == policy;
+        if let Some(cached) = lock().as_ref().filter(is_same) {
+            return Arc::clone(&cached.rules);
         }
         let rules = Arc::new(Rules::new(cluster, policy.clone()));
         *lock() = Some(Indexed {
@@ -236,6 +236,6 @@ impl Shard {
 }
 
 /// Returns whether a change affects users or ACLs.
-pub(super) fn is_about_access(change: &Changed) -> bool {
+pub(super) fn affects_access(change: &Changed) -> bool {
     matches!(change, Changed::Acls | Changed::User(_))
 }

@@ -14,7 +14,7 @@ pub(super) struct ShardBudgets {
     requests: MemoryBudget,
     responses: MemoryBudget,
     waiting_streams: MemoryBudget,
-    slice_turns: MemoryBudget,
+    slice_permits: MemoryBudget,
     stalls: Rc<StallWatches>,
 }
 
@@ -24,7 +24,7 @@ impl ShardBudgets {
             requests: MemoryBudget::new(config.shard_memory_bytes.as_usize(), MAX_BUDGET_WAITERS),
             responses: MemoryBudget::optional(config.budgets.responses.map(|it| it.as_usize())),
             waiting_streams: MemoryBudget::optional(config.budgets.buffers.map(|it| it.as_usize())),
-            slice_turns: MemoryBudget::new(1, usize::MAX),
+            slice_permits: MemoryBudget::new(1, usize::MAX),
             stalls: Rc::default(),
         }
     }
@@ -45,8 +45,8 @@ impl ShardBudgets {
     }
 
     /// Returns the single permit that paused listings queue for.
-    pub(super) fn slice_turns(&self) -> &MemoryBudget {
-        &self.slice_turns
+    pub(super) fn slice_permits(&self) -> &MemoryBudget {
+        &self.slice_permits
     }
 
     pub(super) fn stalls(&self) -> &Rc<StallWatches> {

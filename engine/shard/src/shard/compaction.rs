@@ -31,7 +31,7 @@ use crate::{clock, tasks};
 
 /// Retry delay after a failed compaction. The cause, corruption or a failing device, is rarely
 /// transient, and every attempt reads the log.
-pub(super) const LEFT_ALONE: Duration = Duration::from_secs(10 * 60);
+pub(super) const FAILURE_BACKOFF: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum size of the key table. A smaller one covers so little of a log per pass that compaction
 /// would never finish.
@@ -41,30 +41,30 @@ const MIN_MEMORY: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct ToCompact {
     logs: RefCell<BTreeSet<LogId>>,
-    considered: Notify,
+    scheduled: Notify,
 }
 
 impl ToCompact {
     /// Schedules the log for compaction if it is due, and returns whether it is.
-    pub(super) fn consider(&self, partition: &Partition) -> bool {
+    pub(super) fn schedule_if_due(&self, partition: &Partition) -> bool {
         partition.log().compact_below(partition.high_watermark());
         let is_due = partition.log().compaction_due(clock::timestamp()).is_some();
         if is_due {
             self.logs.borrow_mut().insert(partition.id());
-            self.considered.notify();
+            self.scheduled.notify();
         }
         is_due
     }
 
-    /// Returns a directory's most urgent log that is not in `left_alone`. Removes logs that are no
+    /// Returns a directory's most urgent log that is not in `backoffs`. Removes logs that are no
     /// longer due.
     fn most_urgent(
         &self,
         partitions: &Partitions,
         directory: &Directory,
-        left_alone: &HashMap<LogId, Instant>,
+        backoffs: &HashMap<LogId, Instant>,
     ) -> Option<Rc<Partition>> {
-        let (now, mut urgent) = (clock::timestamp(), None);
+        let (now, mut most_urgent) = (clock::timestamp(), None);
         self.logs.borrow_mut().retain(|id| {
             let Some(partition) = partitions.open(*id) else {
                 return false;
@@ -74,13 +74,13 @@ impl ToCompact {
             }
             partition.log().compact_below(partition.high_watermark());
             let due = partition.log().compaction_due(now);
-            let is_more = urgent.as_ref().is_none_or(|(max, _)| due > *max);
-            if due.is_some() && is_more && !left_alone.contains_key(id) {
-                urgent = Some((due, partition));
+            let is_more = most_urgent.as_ref().is_none_or(|(max, _)| due > *max);
+            if due.is_some() && is_more && !backoffs.contains_key(id) {
+                most_urgent = Some((due, partition));
             }
             due.is_some()
         });
-        urgent.map(|(_, partition)| partition)
+        most_urgent.map(|(_, partition)| partition)
     }
 }
 
@@ -96,35 +96,35 @@ pub(super) fn start(shard: &Rc<Shard>) {
 /// Compacts a directory's logs as they become due. Never returns.
 async fn compact_logs(shard: Rc<Shard>, directory: Rc<Directory>, turns: MemoryBudget) {
     let to_compact = shard.maintenance.due_for_compaction();
-    let mut left_alone = HashMap::default();
+    let mut backoffs = HashMap::default();
     loop {
-        let considered = to_compact.considered.notified();
-        left_alone.retain(|_, until| *until > millrace_runtime::now());
-        while let Ok(turn) = turns.acquire(1).await
+        let scheduled = to_compact.scheduled.notified();
+        backoffs.retain(|_, until| *until > millrace_runtime::now());
+        while let Ok(permit) = turns.acquire(1).await
             && let Some(partition) =
-                to_compact.most_urgent(&shard.partitions, &directory, &left_alone)
+                to_compact.most_urgent(&shard.partitions, &directory, &backoffs)
         {
             let memory = key_memory(&shard);
             let activity = Work::Compaction.on(partition.id());
-            let release_turn = async {
+            let release_permit = async {
                 shard.directories().until_stalled(&directory).await;
-                drop(turn);
+                drop(permit);
                 pending().await
             };
             match named(
                 activity,
-                or(compact(&shard, &partition, memory), release_turn),
+                or(compact(&shard, &partition, memory), release_permit),
             )
             .await
             {
                 Pass::Done => {}
-                Pass::BrokenOff => break,
+                Pass::Interrupted => break,
                 Pass::Failed => {
-                    left_alone.insert(partition.id(), millrace_runtime::now() + LEFT_ALONE);
+                    backoffs.insert(partition.id(), millrace_runtime::now() + FAILURE_BACKOFF);
                 }
             }
         }
-        considered.await;
+        scheduled.await;
     }
 }
 
@@ -142,7 +142,7 @@ pub(super) fn key_memory(shard: &Shard) -> usize {
 enum Pass {
     Done,
     /// The log changed concurrently. It can be retried after the next maintenance round.
-    BrokenOff,
+    Interrupted,
     /// A retry would fail again.
     Failed,
 }
@@ -151,7 +151,7 @@ enum Pass {
 async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
     let (metrics, started_at) = (&shard.metrics, millrace_runtime::now());
     let compacting = partition.log().compact(clock::timestamp(), memory);
-    let result = gently(compacting).await;
+    let result = with_yields(compacting).await;
     for service in shard.services.iter() {
         service.compacted(partition.id());
     }
@@ -163,14 +163,14 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
             return Pass::Failed;
         }
     };
-    if done.found_damage {
+    if done.found_corruption {
         // The log has already reported the location.
         partition.repair_if_damaged();
         metrics.count(Counter::CompactionFailures);
         return Pass::Failed;
     }
     if done.segments_before == 0 {
-        return Pass::BrokenOff;
+        return Pass::Interrupted;
     }
     metrics.count(Counter::Compactions);
     metrics.add(Counter::CompactedBytes, done.bytes_before);
@@ -190,7 +190,7 @@ async fn compact(shard: &Shard, partition: &Partition, memory: usize) -> Pass {
 
 /// Drives a future that yields often but is always ready again, and yields to the executor after
 /// each time slice.
-async fn gently<T>(work: impl Future<Output = T>) -> T {
+async fn with_yields<T>(work: impl Future<Output = T>) -> T {
     let (mut work, mut time_slice) = (pin!(work), TimeSlice::default());
     poll_fn(|cx| {
         ready!(time_slice.poll_proceed(cx));

@@ -19,7 +19,7 @@ use super::Shard;
 #[derive(Default)]
 pub(super) struct CompanionLogs {
     /// The leaderships that the services know of.
-    led: RefCell<BTreeMap<LogId, LeaderEpoch>>,
+    leaderships: RefCell<BTreeMap<LogId, LeaderEpoch>>,
     /// Whether the layout version is known to allow companion logs.
     has_layout: Cell<bool>,
     has_mirror_layout: Cell<bool>,
@@ -116,12 +116,12 @@ impl Shard {
             return;
         }
         for log in logs.filter(|log| log.companion_kind().is_some()) {
-            let epoch = self.metadata.led(log).ok();
-            let known = match epoch {
-                Some(epoch) => self.companions.led.borrow_mut().insert(log, epoch),
-                None => self.companions.led.borrow_mut().remove(&log),
+            let epoch = self.metadata.leading_epoch(log).ok();
+            let previous = match epoch {
+                Some(epoch) => self.companions.leaderships.borrow_mut().insert(log, epoch),
+                None => self.companions.leaderships.borrow_mut().remove(&log),
             };
-            if known != epoch {
+            if previous != epoch {
                 for service in self.services.iter() {
                     service.companion_leadership(self, log, epoch);
                 }

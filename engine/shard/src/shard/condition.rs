@@ -28,7 +28,7 @@ pub(super) const WRITES_WHILE_SLOW: usize = 4;
 /// Runs on shard 0 until the broker shuts down.
 #[boxed]
 pub async fn watch(shard: Rc<Shard>, disk: ShardDisk) {
-    let watching = or(probe(&shard, &disk), spread(&shard));
+    let watching = or(probe(&shard, &disk), broadcast(&shard));
     or(shard.draining().wait(), watching).await;
 }
 
@@ -42,14 +42,17 @@ async fn probe(shard: &Shard, disk: &ShardDisk) {
             Some(DiskFault::Slow) => WRITES_WHILE_SLOW,
             _ => 1,
         };
-        let (mut longest, mut error) = (Duration::ZERO, None);
-        shard.controller.probed(DiskProbe::Began).await;
+        let (mut max_latency, mut error) = (Duration::ZERO, None);
+        shard.controller.probed(DiskProbe::Started).await;
         for _ in 0..writes {
             let started_at = millrace_runtime::now();
             error = write(disk, &path, &mut file).await.err();
-            longest = longest.max(millrace_runtime::elapsed(started_at));
+            max_latency = max_latency.max(millrace_runtime::elapsed(started_at));
         }
-        shard.controller.probed(DiskProbe::Ended(longest)).await;
+        shard
+            .controller
+            .probed(DiskProbe::Finished(max_latency))
+            .await;
         let is_full = error.as_ref().is_some_and(DiskError::is_full);
         _full = is_full.then(|| shard.controller.full_files().add());
         if let Some(error) = error.as_ref().filter(|_| !has_failed) {
@@ -84,7 +87,7 @@ pub(super) async fn write<D: Disk>(
 
 /// Logs each change and sends it to all shards without waiting, because a shard may be blocked by
 /// the disk.
-async fn spread(shard: &Rc<Shard>) {
+async fn broadcast(shard: &Rc<Shard>) {
     let mut before = Condition::default();
     while let Some(condition) = shard.controller.next_condition().await {
         log(shard, before, condition);

@@ -38,7 +38,7 @@ impl Checks {
         self.by_time.insert((check.at, log));
     }
 
-    fn nearest(&self) -> Option<Timestamp> {
+    fn earliest(&self) -> Option<Timestamp> {
         self.by_time.first().map(|(at, _)| *at)
     }
 }
@@ -48,11 +48,11 @@ impl Deadlines {
     /// next deadline when that is handled.
     pub(super) fn note(&self, log: LogId, deadline: Timestamp) {
         let mut checks = self.checks.borrow_mut();
-        let known = checks.by_log.get(&log);
-        if known.is_some_and(|known| known.deadline <= deadline) {
+        let existing = checks.by_log.get(&log);
+        if existing.is_some_and(|existing| existing.deadline <= deadline) {
             return;
         }
-        let is_nearer = checks.nearest().is_none_or(|nearest| deadline < nearest);
+        let is_nearer = checks.earliest().is_none_or(|nearest| deadline < nearest);
         let at = deadline;
         checks.set(log, ScheduledCheck { deadline, at });
         drop(checks);
@@ -74,8 +74,8 @@ impl Deadlines {
     }
 
     /// Returns when the next log is due.
-    pub(super) fn nearest(&self) -> Option<Timestamp> {
-        self.checks.borrow().nearest()
+    pub(super) fn earliest(&self) -> Option<Timestamp> {
+        self.checks.borrow().earliest()
     }
 
     /// Takes the logs that are due at `now`. Each must be returned with [`Deadlines::record_next_deadline`];
@@ -128,19 +128,19 @@ mod tests {
     #[test]
     fn only_an_earlier_deadline_causes_a_wakeup() {
         let deadlines = Deadlines::default();
-        let is_woken = |noted: &dyn Fn()| {
+        let is_woken = |action: &dyn Fn()| {
             let earlier_deadline = deadlines.earlier_deadline();
-            noted();
+            action();
             block_on(poll_once(earlier_deadline)).is_some()
         };
         assert!(is_woken(&|| deadlines.note(log(1), Timestamp(50))));
         assert!(!is_woken(&|| deadlines.note(log(1), Timestamp(70))));
         assert!(!is_woken(&|| deadlines.note(log(2), Timestamp(60))));
         assert!(is_woken(&|| deadlines.note(log(2), Timestamp(40))));
-        assert_eq!(deadlines.nearest(), Some(Timestamp(40)));
+        assert_eq!(deadlines.earliest(), Some(Timestamp(40)));
         assert_eq!(deadlines.take_due(Timestamp(39)), []);
         assert_eq!(deadlines.take_due(Timestamp(60)), [log(2), log(1)]);
-        assert_eq!(deadlines.nearest(), None);
+        assert_eq!(deadlines.earliest(), None);
         deadlines.record_next_deadline(log(1), None, Timestamp(0));
         assert!(is_woken(&|| deadlines.note(log(1), Timestamp(70))));
     }
@@ -151,10 +151,10 @@ mod tests {
         deadlines.note(log(1), Timestamp(50));
         assert_eq!(deadlines.take_due(Timestamp(50)), [log(1)]);
         deadlines.note(log(1), Timestamp(50));
-        assert_eq!(deadlines.nearest(), None, "it is being looked at");
+        assert_eq!(deadlines.earliest(), None, "it is being looked at");
         deadlines.record_next_deadline(log(1), Some(Timestamp(50)), Timestamp(200));
         deadlines.note(log(1), Timestamp(50));
-        assert_eq!(deadlines.nearest(), Some(Timestamp(200)));
+        assert_eq!(deadlines.earliest(), Some(Timestamp(200)));
         deadlines.note(log(1), Timestamp(49));
         assert_eq!(deadlines.take_due(Timestamp(199)), [log(1)]);
     }

@@ -117,8 +117,8 @@ impl Shard {
         let Some(at) = self.removed_at(log).filter(|_| self.metadata.is_held(log)) else {
             return Ok(());
         };
-        let kept = directory.storage().keep_after(log, at.0).await;
-        kept.map_err(|error| {
+        let result = directory.storage().keep_after(log, at.0).await;
+        result.map_err(|error| {
             let message = format!("the assignment of the log {log} cannot be stored: {error}");
             Rejection::new(ErrorCode::KafkaStorageError, message)
         })
@@ -149,7 +149,7 @@ impl Shard {
     /// Removes this shard's logs in a directory that were deleted or reassigned, and reports the
     /// unexplained ones. The broker must have joined its cluster.
     pub(super) async fn remove_leftovers(&self, directory: &Directory) {
-        let found = directory
+        let on_disk = directory
             .storage()
             .directories()
             .await
@@ -157,7 +157,7 @@ impl Shard {
                 millrace_log::warn!(%error, "cannot list the directories of deleted topics");
                 Vec::new()
             });
-        for log in found.into_iter().filter(|log| self.owns(*log)) {
+        for log in on_disk.into_iter().filter(|log| self.owns(*log)) {
             remove_if_obsolete(self, directory, log).await;
         }
     }
@@ -171,11 +171,14 @@ async fn remove_waiting(shard: Rc<Shard>, directory: Rc<Directory>, queue: Rc<Re
             return queue.has_task.set(false);
         }
         if logs.len() >= MIN_LISTED.max(queue.listed.get() / ENTRIES_PER_LOOKUP)
-            && let Ok(found) = storage.directories().await
+            && let Ok(on_disk) = storage.directories().await
         {
-            queue.listed.set(found.len());
-            let wanted: HashSet<LogId> = logs.into_iter().collect();
-            logs = found.into_iter().filter(|it| wanted.contains(it)).collect();
+            queue.listed.set(on_disk.len());
+            let to_remove: HashSet<LogId> = logs.into_iter().collect();
+            logs = on_disk
+                .into_iter()
+                .filter(|it| to_remove.contains(it))
+                .collect();
         }
         for log in logs {
             if time_slice.awaiting(storage.may_have_log(log)).await {
@@ -198,5 +201,5 @@ async fn remove_if_obsolete(shard: &Shard, directory: &Directory, log: LogId) {
     } else if directory.storage().may_have_log(log).await && unexplained.borrow_mut().insert(log) {
         millrace_log::warn!(%log, "a log is not assigned to this broker, but no deletion is recorded, so it is kept; see `millctl log set-aside`");
     }
-    shard.partitions.left(log);
+    shard.partitions.finish_removal(log);
 }

@@ -71,24 +71,24 @@ impl Shard {
         for service in self.services.iter() {
             service.configured(self);
         }
-        bound(&self.throttle, &config);
+        apply_catch_up_limits(&self.throttle, &config);
         if self.id().0 == 0 {
             let (controller, settings) = (self.controller.clone(), controller_settings(&config));
             self.spawn(async move { controller.configure(settings).await });
         }
         let cluster = self.metadata.cluster();
-        let mut outranked = differences(&before, &config);
-        outranked.retain(|name| of_broker(&cluster, self.broker(), name).is_some());
-        outranked
+        let mut overridden = differences(&before, &config);
+        overridden.retain(|name| of_broker(&cluster, self.broker(), name).is_some());
+        overridden
     }
 
     /// Returns the effective settings of a share group, which need not exist.
     pub fn share_settings(&self, group: &str) -> ShareSettings {
         let cluster = self.metadata.cluster();
-        let own = cluster.named_configs(&NamedOwner::group(group)).iter();
+        let overrides = cluster.named_configs(&NamedOwner::group(group)).iter();
         self.config()
             .share_settings()
-            .with(own.map(|entry| (&*entry.name, &*entry.value)))
+            .with(overrides.map(|entry| (&*entry.name, &*entry.value)))
     }
 
     /// Applies `producer.id.expiration.ms`, which may also be set for this broker or for all while the cluster runs.
@@ -109,7 +109,7 @@ impl Shard {
 }
 
 /// Applies the configured limits on follower catch-up.
-pub fn bound(throttle: &Throttle, config: &Config) {
+pub fn apply_catch_up_limits(throttle: &Throttle, config: &Config) {
     let bytes_per_second = match config.replica_catch_up_bytes {
         Unlimited::Unlimited => None,
         Unlimited::Limit(bytes) => NonZeroU64::new(bytes.0),
@@ -146,8 +146,8 @@ pub fn controller_settings(config: &Config) -> ControllerSettings {
 
 /// Returns a dynamic broker setting: the per-broker value, or else the cluster-wide one.
 pub fn of_broker<'a>(cluster: &'a Cluster, broker: BrokerId, name: &str) -> Option<&'a str> {
-    let own = find(cluster.named_configs(&NamedOwner::broker(broker)), name);
-    own.or_else(|| find(cluster.named_configs(&NamedOwner::all_brokers()), name))
+    let broker_value = find(cluster.named_configs(&NamedOwner::broker(broker)), name);
+    broker_value.or_else(|| find(cluster.named_configs(&NamedOwner::all_brokers()), name))
 }
 
 fn find<'a>(settings: &'a [Override], name: &str) -> Option<&'a str> {
@@ -179,8 +179,8 @@ pub(super) fn defaults_of_topics(
     mut defaults: TopicSettings,
 ) -> TopicSettings {
     let of_all = cluster.named_configs(&NamedOwner::all_brokers());
-    let own = cluster.named_configs(&NamedOwner::broker(broker));
-    for entry in of_all.iter().chain(own) {
+    let overrides = cluster.named_configs(&NamedOwner::broker(broker));
+    for entry in of_all.iter().chain(overrides) {
         set_default(&mut defaults, &entry.name, &entry.value);
     }
     defaults
@@ -204,7 +204,7 @@ pub fn check_deletion(config: &Config) -> Result<(), Rejection> {
 pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
     let groups = cluster.named_owners();
     let groups = groups.filter(|owner| owner.kind == NamedKind::Group);
-    let own = |owner: &NamedOwner| {
+    let settings_of = |owner: &NamedOwner| {
         let settings = cluster.named_configs(owner);
         let number = |name| find(settings, name)?.parse().ok();
         OwnSettings {
@@ -218,7 +218,7 @@ pub fn of_groups(cluster: &Cluster) -> BTreeMap<String, OwnSettings> {
         }
     };
     groups
-        .map(|owner| (owner.name.clone(), own(owner)))
+        .map(|owner| (owner.name.clone(), settings_of(owner)))
         .collect()
 }
 
@@ -246,10 +246,10 @@ pub(super) fn replication_rates(cluster: &Cluster, leader: BrokerId) -> Replicat
 /// Counts the leaders from which a broker's throttled replicas are catching up.
 fn leaders_of(cluster: &Cluster, follower: BrokerId) -> u64 {
     let partitions = cluster.throttled_topics().flat_map(|topic| topic.logs());
-    let behind = partitions.filter(|(_, partition)| {
+    let lagging = partitions.filter(|(_, partition)| {
         partition.replicas.contains(&follower) && !partition.in_sync.contains(&follower)
     });
-    let leaders: BTreeSet<_> = behind
+    let leaders: BTreeSet<_> = lagging
         .filter_map(|(_, partition)| partition.leader)
         .collect();
     leaders.len() as u64

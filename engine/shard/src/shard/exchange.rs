@@ -24,7 +24,7 @@ use super::Shard;
 use super::mailbox::{Mailbox, Outbox, RETAINED_ITEMS};
 use super::mesh::Work;
 use super::port::{Port, Ports};
-use crate::join::immediately;
+use crate::join::now_or_never;
 use crate::metrics::Counter;
 
 /// The mailboxes of all shards of a broker.
@@ -33,7 +33,7 @@ pub struct Mailboxes(Arc<[Mailbox<Work>]>);
 
 /// One shard's state for sending and receiving.
 pub struct Exchange {
-    pub(super) home: ShardId,
+    pub(super) shard_id: ShardId,
     pub(super) ports: Ports,
     mailboxes: Mailboxes,
     outbox: RefCell<Outbox<Work>>,
@@ -50,9 +50,9 @@ impl Mailboxes {
 }
 
 impl Exchange {
-    pub fn new(home: ShardId, mailboxes: Mailboxes) -> Rc<Self> {
+    pub fn new(shard_id: ShardId, mailboxes: Mailboxes) -> Rc<Self> {
         Rc::new(Self {
-            home,
+            shard_id,
             ports: Ports::default(),
             outbox: RefCell::new(Outbox::new(mailboxes.0.len())),
             mailboxes,
@@ -63,7 +63,7 @@ impl Exchange {
 
     /// Runs `work` on a shard, possibly this one, after the current round.
     pub fn post(&self, to: ShardId, work: impl FnOnce(&Rc<Shard>) + Send + 'static) {
-        match to == self.home {
+        match to == self.shard_id {
             true => self.backlog.borrow_mut().push_back(Box::new(work)),
             false => self.outbox.borrow_mut().push(to, Box::new(work)),
         }
@@ -115,7 +115,7 @@ impl Exchange {
     }
 
     fn mailbox(&self) -> &Mailbox<Work> {
-        &self.mailboxes.0[usize::from(self.home.0)]
+        &self.mailboxes.0[usize::from(self.shard_id.0)]
     }
 }
 
@@ -151,7 +151,7 @@ impl Shard {
     /// Runs `work` now. It gets a task only if it has to wait.
     pub fn run_or_spawn(&self, work: impl Future<Output = ()> + 'static) {
         let mut work = Box::pin(work);
-        if immediately(&mut work).is_none() {
+        if now_or_never(&mut work).is_none() {
             self.spawn(work);
         }
     }

@@ -38,7 +38,7 @@ impl Shard {
         old: &Partition,
         new: &Partition,
     ) {
-        let (left, joined) = (lacking(old, new), lacking(new, old));
+        let (left, joined) = (isr_difference(old, new), isr_difference(new, old));
         let Some(topic) = cluster.topic(log.topic) else {
             return;
         };
@@ -48,7 +48,7 @@ impl Shard {
             self.metrics.count(Counter::IsrShrinks);
             let reason: Vec<_> = left
                 .iter()
-                .map(|id| leave_reason(cluster, new, *id))
+                .map(|id| removal_reason(cluster, new, *id))
                 .collect();
             let reason = reason.join(", ");
             millrace_log::warn!(
@@ -71,13 +71,13 @@ fn reporter(cluster: &Cluster, partition: &Partition) -> Option<BrokerId> {
     partition.leader.or_else(first_active)
 }
 
-/// The replicas that are in sync in `one` and not in `other`.
-fn lacking(one: &Partition, other: &Partition) -> Vec<BrokerId> {
-    let members = one.in_sync.iter().copied();
+/// The replicas that are in sync in `partition` and not in `other`.
+fn isr_difference(partition: &Partition, other: &Partition) -> Vec<BrokerId> {
+    let members = partition.in_sync.iter().copied();
     members.filter(|id| !other.in_sync.contains(id)).collect()
 }
 
-fn leave_reason(cluster: &Cluster, partition: &Partition, broker: BrokerId) -> String {
+fn removal_reason(cluster: &Cluster, partition: &Partition, broker: BrokerId) -> String {
     match cluster.disk_fault(broker) {
         _ if !partition.replicas.contains(&broker) => {
             format!("broker {broker} is no longer a replica")

@@ -25,14 +25,14 @@ use crate::join::JoinAll;
 use crate::partition::{Directory, DirectoryParts, JournalGroup, Journaling};
 
 /// Maximum bytes not yet destaged. They are also kept in memory, so they are further limited to
-/// `shard.memory.bytes` divided by `PART_OF_MEMORY`.
-const MAX_HELD: usize = 24 << 20;
-const PART_OF_MEMORY: usize = 4;
+/// `shard.memory.bytes` divided by `MEMORY_DIVISOR`.
+const MAX_PENDING_BYTES: usize = 24 << 20;
+const MEMORY_DIVISOR: usize = 4;
 
 /// Chunks per shard. Three of them fit all held data, which leaves room for headers and padding and
 /// keeps more than half free. They have 64 MiB, or less with less memory.
 const CHUNKS: u32 = 8;
-const CHUNKS_HELD: usize = 3;
+const PENDING_CHUNKS: usize = 3;
 
 /// The block size, and the minimum blocks per chunk: twice the largest write of one shard.
 const BLOCK_LEN: usize = 4096;
@@ -42,7 +42,7 @@ const MIN_CHUNK_BLOCKS: usize = 128;
 const FREE_PART: f64 = 0.25;
 
 /// Maximum logs destaged concurrently, so that one device flush can cover all of them.
-const GROUP: usize = 16;
+const MAX_CONCURRENT_DESTAGES: usize = 16;
 
 /// Logs are destaged in groups so that each pause is at least this long and worth a timer.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
@@ -58,7 +58,7 @@ const CREATE_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// `CREATION_TIME`, and only while the file is a small part of the free space.
 const GUARANTEED_SHARES: u8 = 4;
 const CREATION_TIME: Duration = Duration::from_millis(500);
-const PART_OF_FREE_SPACE: u64 = 100;
+const FREE_SPACE_DIVISOR: u64 = 100;
 
 /// A journal that may contain acknowledged records cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -68,18 +68,19 @@ const PART_OF_FREE_SPACE: u64 = 100;
 pub struct JournalError(pub String);
 
 impl JournalError {
-    fn of(error: impl std::fmt::Display) -> Self {
+    fn from_error(error: impl std::fmt::Display) -> Self {
         Self(error.to_string())
     }
 }
 
 /// Returns the maximum held bytes for a shard with this much producer memory.
-fn max_held(memory: usize) -> usize {
-    MAX_HELD.min(memory / PART_OF_MEMORY)
+fn max_pending_bytes(memory: usize) -> usize {
+    MAX_PENDING_BYTES.min(memory / MEMORY_DIVISOR)
 }
 
 fn plan(group: &JournalGroup, epoch: LeaderEpoch, memory: usize) -> JournalPlan {
-    let chunk_blocks = (max_held(memory) / CHUNKS_HELD / BLOCK_LEN).max(MIN_CHUNK_BLOCKS);
+    let chunk_blocks =
+        (max_pending_bytes(memory) / PENDING_CHUNKS / BLOCK_LEN).max(MIN_CHUNK_BLOCKS);
     JournalPlan {
         chunk_blocks: u32::try_from(chunk_blocks).expect("the value is bounded"),
         chunks: CHUNKS * u32::from(group.members().min(GUARANTEED_SHARES)),
@@ -96,11 +97,11 @@ pub async fn drain_others(
     storage: &Storage<ShardDisk>,
     group: &JournalGroup,
 ) -> Result<(), JournalError> {
-    let journals = storage.journals().await.map_err(JournalError::of)?;
+    let journals = storage.journals().await.map_err(JournalError::from_error)?;
     let is_other = |journal: &u32| !group.is_current(*journal);
     for journal in journals.into_iter().filter(is_other) {
         let drained = storage.drain_journal(journal, clock::timestamp()).await;
-        let drained = drained.map_err(JournalError::of)?;
+        let drained = drained.map_err(JournalError::from_error)?;
         millrace_log::info!(
             journal,
             logs = drained.logs,
@@ -116,7 +117,7 @@ pub async fn drain_others(
             storage
                 .remove_journal(journal)
                 .await
-                .map_err(JournalError::of)?;
+                .map_err(JournalError::from_error)?;
             continue;
         }
         for log in &drained.damaged {
@@ -137,28 +138,31 @@ pub async fn open(
     let (storage, group) = (&directory.storage, &directory.journal);
     let plan = plan(group, epoch, 0);
     let name = group.name();
-    let journals = storage.journals().await.map_err(JournalError::of)?;
+    let journals = storage.journals().await.map_err(JournalError::from_error)?;
     if !journals.contains(&name) {
         return Ok(());
     }
     let owns = |log: LogId| log.shard(group.shards()) == shard;
-    let found = storage.share_journal(name, &plan, &group.file, owns).await;
-    let found = found.map_err(JournalError::of)?;
+    let existing = storage.share_journal(name, &plan, &group.file, owns).await;
+    let existing = existing.map_err(JournalError::from_error)?;
     for log in storage.journal_logs() {
         // A log that has moved took its entries with it.
         if set.directory_of(log) != Some(directory.state.index()) {
-            storage.remove_log(log).await.map_err(JournalError::of)?;
+            storage
+                .remove_log(log)
+                .await
+                .map_err(JournalError::from_error)?;
         }
     }
-    if found.is_damaged {
+    if existing.is_damaged {
         millrace_log::error!(
             journal = name,
             "the journal is damaged: acknowledged records may be missing, and logs with a gap are read-only from the gap on"
         );
-    } else if found.runs > 0 {
+    } else if existing.runs > 0 {
         millrace_log::info!(
             journal = name,
-            batches = found.runs,
+            batches = existing.runs,
             "the journal holds records that may not be in their logs yet"
         );
     }
@@ -169,9 +173,9 @@ pub async fn open(
 pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
     let journaling = shard.journaling(&directory);
     loop {
-        let wanted = journaling.wanted();
-        if !journaling.is_wanted() {
-            wanted.await;
+        let requested = journaling.file_requested();
+        if !journaling.is_requested() {
+            requested.await;
             continue;
         }
         match create_now(&shard, &directory).await {
@@ -188,7 +192,7 @@ pub(super) async fn create(shard: Rc<Shard>, directory: Rc<Directory>) {
                 );
                 journaling.end_file_wait();
                 sleep(CREATE_RETRY_DELAY).await;
-                journaling.not_opened();
+                journaling.record_open_failure();
             }
         }
     }
@@ -204,7 +208,7 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
     let share_bytes = u64::from(CHUNKS * plan.chunk_blocks) * BLOCK_LEN as u64;
     let full_bytes = share_bytes * u64::from(group.members());
     plan.growth = directory.state().space().map(|space| JournalGrowth {
-        max_bytes: full_bytes.min(space.usable / PART_OF_FREE_SPACE),
+        max_bytes: full_bytes.min(space.usable / FREE_SPACE_DIVISOR),
         deadline: millrace_runtime::wall() + CREATION_TIME,
         now: millrace_runtime::wall,
     });
@@ -221,27 +225,27 @@ async fn create_now(shard: &Shard, directory: &Directory) -> Result<(), String> 
 /// no timer while the journal is empty.
 pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
     let journaling = shard.journaling(&directory);
-    let mut counted = None;
+    let mut last_count = None;
     loop {
-        let holds = journaling.holds();
-        if journaling.held_logs() == 0 {
+        let queued = journaling.holds();
+        if journaling.journaled_logs() == 0 {
             journaling.fill(false);
-            counted = None;
-            holds.await;
+            last_count = None;
+            queued.await;
             continue;
         }
         let started_at = millrace_runtime::now();
-        counted.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= RECOUNT_INTERVAL);
-        let (_, filled) = *counted.get_or_insert_with(|| (started_at, shard.filled(&directory)));
+        last_count.take_if(|(at, _): &mut (Instant, f64)| started_at - *at >= RECOUNT_INTERVAL);
+        let (_, filled) = *last_count.get_or_insert_with(|| (started_at, shard.filled(&directory)));
         journaling.fill(filled >= 1.0);
-        if journaling.has_queued_joins() && journaling.has_slack(filled) {
+        if journaling.has_queued_joins() && journaling.can_postpone_destaging(filled) {
             // Producers wait for the joins, so they get the device first.
             sleep(RECOUNT_INTERVAL).await;
             continue;
         }
         let pause = journaling.pause(filled);
         let group = MIN_PAUSE.as_secs_f64() / pause.as_secs_f64().max(1e-9);
-        let group = (group.ceil() as usize).clamp(1, GROUP);
+        let group = (group.ceil() as usize).clamp(1, MAX_CONCURRENT_DESTAGES);
         destage_next(&journaling, group, filled).await;
         let wait = pause * u32::try_from(group).expect("a group is small");
         sleep(wait.saturating_sub(millrace_runtime::elapsed(started_at))).await;
@@ -249,11 +253,12 @@ pub(super) async fn destage(shard: Rc<Shard>, directory: Rc<Directory>) {
 }
 
 async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
-    let has_slack = journaling.has_slack(filled);
-    let next = std::iter::from_fn(|| journaling.next_held()).take(count);
+    let has_slack = journaling.can_postpone_destaging(filled);
+    let next = std::iter::from_fn(|| journaling.next_to_destage()).take(count);
     // A busy log makes large writes of its own, and another one would only add a block.
-    let (busy, next): (Vec<_>, Vec<_>) = next.partition(|it| has_slack && it.has_destaged_itself());
-    busy.iter().for_each(|partition| partition.record_held());
+    let (busy, next): (Vec<_>, Vec<_>) = next.partition(|it| has_slack && it.is_destaged());
+    busy.iter()
+        .for_each(|partition| partition.queue_if_journaled());
     JoinAll::new(next.iter().map(|partition| partition.destage())).await;
 }
 
@@ -262,16 +267,16 @@ async fn destage_next(journaling: &Journaling, count: usize, filled: f64) {
 pub(super) async fn destage_remaining_logs(shard: Rc<Shard>, directory: Rc<Directory>) {
     // Until then, the broker does not know which logs it owns.
     shard.joined().wait().await;
-    let mut left = directory.storage().journal_logs();
-    while !left.is_empty() && directory.is_online() {
-        let mut again = Vec::new();
-        for log in left {
+    let mut remaining = directory.storage().journal_logs();
+    while !remaining.is_empty() && directory.is_online() {
+        let mut to_retry = Vec::new();
+        for log in remaining {
             if !shard.destage_log(&directory, log).await {
-                again.push(log);
+                to_retry.push(log);
             }
         }
-        left = again;
-        if !left.is_empty() {
+        remaining = to_retry;
+        if !remaining.is_empty() {
             sleep(RETRY_AFTER).await;
         }
     }
@@ -335,17 +340,17 @@ impl Shard {
             Ok((opened, _)) => opened.has_damage() || opened.confirm_last_write().await.is_ok(),
             Err(_) => false,
         };
-        self.partitions.left(log);
+        self.partitions.finish_removal(log);
         is_done
     }
 
     /// Returns the number of equal shares into which the memory for held batches is divided.
     fn journal_shares(&self) -> usize {
-        let holding = self
+        let in_use = self
             .directories()
             .online()
-            .filter(|it| it.journaling.held_logs() > 0);
-        holding.count().max(1)
+            .filter(|it| it.journaling.journaled_logs() > 0);
+        in_use.count().max(1)
     }
 
     /// Returns the journal's fill level as a fraction of its limit.
@@ -353,15 +358,15 @@ impl Shard {
         let Some(stats) = directory.storage().journal_stats() else {
             return 0.0;
         };
-        let max = (max_held(self.budget().limit()) / self.journal_shares()).max(1);
-        let held = stats.held_bytes as f64 / max as f64;
-        let taken = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
-        held.max(taken / (1.0 - FREE_PART))
+        let max = (max_pending_bytes(self.budget().limit()) / self.journal_shares()).max(1);
+        let memory_fill = stats.held_bytes as f64 / max as f64;
+        let file_fill = 1.0 - f64::from(stats.free_blocks) / f64::from(stats.blocks.max(1));
+        memory_fill.max(file_fill / (1.0 - FREE_PART))
     }
 
     /// Destages the whole journal during an orderly shutdown, so that the next start finds it
     /// empty.
-    pub(super) async fn empty_journal(self: &Rc<Self>, directory: &Directory) {
+    pub(super) async fn drain_journal(self: &Rc<Self>, directory: &Directory) {
         if !directory.is_online() {
             return directory.storage().leave_journal();
         }

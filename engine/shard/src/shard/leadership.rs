@@ -26,10 +26,10 @@ use crate::join::JoinAll;
 use crate::partition::Partition;
 
 /// Timeout for one request to another broker.
-const RESPONSE_WAIT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Delay between attempts. A failed broker stays in sync until its lease expires.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum attempts. Together they take longer than fencing a failed broker.
 const MAX_ATTEMPTS: u32 = 40;
@@ -38,7 +38,7 @@ const MAX_ATTEMPTS: u32 = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeadershipCheck {
     /// No later leader had started.
-    Leads,
+    Confirmed,
     /// Another broker leads, or is about to.
     Replaced,
     /// A broker that may have become leader did not respond.
@@ -48,8 +48,8 @@ enum LeadershipCheck {
 impl Shard {
     /// Returns whether this broker led the partition at some moment after the call began. Also
     /// returns `false` if that cannot be confirmed in time.
-    pub async fn still_leads(self: &Rc<Self>, partition: &Rc<Partition>) -> bool {
-        if partition.is_alone() {
+    pub async fn is_still_leader(self: &Rc<Self>, partition: &Rc<Partition>) -> bool {
+        if partition.is_only_replica() {
             return partition.is_leader();
         }
         let (shard, weak_partition) = (Rc::downgrade(self), Rc::downgrade(partition));
@@ -71,7 +71,8 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
         let (Some(shard), Some(partition)) = (shard.upgrade(), partition.upgrade()) else {
             return false;
         };
-        let (Some(epoch), Some(peer_candidates)) = (partition.leads_in(), partition.rivals())
+        let (Some(epoch), Some(peer_candidates)) =
+            (partition.leading_epoch(), partition.possible_successors())
         else {
             return false;
         };
@@ -80,9 +81,9 @@ async fn confirm(shard: Weak<Shard>, partition: Weak<Partition>) -> bool {
             return true;
         }
         match query_replicas(&shard, partition.id(), epoch, peer_candidates).await {
-            LeadershipCheck::Leads => return partition.leads_in() == Some(epoch),
+            LeadershipCheck::Confirmed => return partition.leading_epoch() == Some(epoch),
             LeadershipCheck::Replaced => return false,
-            LeadershipCheck::Unknown => sleep(PAUSE).await,
+            LeadershipCheck::Unknown => sleep(RETRY_DELAY).await,
         }
     }
     false
@@ -126,7 +127,7 @@ async fn query_replicas(
     match (is_replaced.get(), is_unknown.get()) {
         (true, _) => LeadershipCheck::Replaced,
         (false, true) => LeadershipCheck::Unknown,
-        (false, false) => LeadershipCheck::Leads,
+        (false, false) => LeadershipCheck::Confirmed,
     }
 }
 
@@ -148,11 +149,11 @@ async fn query_leader_epoch(
             .await
             .ok()
     };
-    let late = async {
-        sleep(RESPONSE_WAIT).await;
+    let timeout = async {
+        sleep(REQUEST_TIMEOUT).await;
         None
     };
-    match or(pending, late).await? {
+    match or(pending, timeout).await? {
         TransactionResponse::LeaderEpoch(epoch) => Some(epoch),
         _ => None,
     }

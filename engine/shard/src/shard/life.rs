@@ -87,8 +87,8 @@ pub struct ShardParts {
 
 fn limits(config: &Config, shards: u64) -> StorageLimits {
     StorageLimits {
-        read_cache_bytes: config.shard_cache_bytes.at_least().as_usize(),
-        tail_bytes: config.shard_tail_bytes.at_least().as_usize(),
+        read_cache_bytes: config.shard_cache_bytes.min_bytes().as_usize(),
+        tail_bytes: config.shard_tail_bytes.min_bytes().as_usize(),
         open_files: millrace_config::checks::open_segment_files(config, shards) as usize,
         recycled_bytes: config.shard_recycle_bytes.0,
         // The memory budget bounds pending writes across all logs. With `write.caching`,
@@ -115,7 +115,7 @@ pub fn storage(disk: ShardDisk, config: &Config, shards: ShardCount) -> Storage<
 
 impl Shard {
     /// Builds a shard. Other shards can send it messages from now on.
-    pub fn begin(parts: ShardParts) -> Rc<Self> {
+    pub fn build(parts: ShardParts) -> Rc<Self> {
         let metrics = ShardMetrics::new(parts.id);
         let (mesh, messages) = parts.mesh_endpoint.attach(metrics.clone());
         let (lender, returned) = Lender::new();
@@ -124,7 +124,7 @@ impl Shard {
             ShardBudgets::new(&config),
             Spinner::new(config.shard_spin.0),
         );
-        let openings = RecoveryLimiter::new(
+        let recovery_limiter = RecoveryLimiter::new(
             config.shard_memory_bytes.as_usize(),
             parts.directories.len(),
         );
@@ -142,8 +142,8 @@ impl Shard {
             peers.learn(&cluster);
             peers
         });
-        let shard = Rc::new_cyclic(|me| Self {
-            me: Weak::clone(me),
+        let shard = Rc::new_cyclic(|weak_self| Self {
+            weak_self: Weak::clone(weak_self),
             info: ShardInfo::new(
                 parts.id,
                 parts.shards,
@@ -154,7 +154,7 @@ impl Shard {
             directories,
             partitions: Partitions::default(),
             companions: CompanionLogs::default(),
-            openings,
+            openings: recovery_limiter,
             replicas: OnceCell::new(),
             throttle: parts.throttle,
             membership: Membership::new(parts.published.broker_epoch),
@@ -195,7 +195,7 @@ impl Shard {
             shard.uploads().guard_layout(directory);
         }
         shard.apply_access_changes();
-        shard.learn_quotas();
+        shard.reload_quotas();
         shard.apply_producer_expiration();
         shard.record_joined();
         let serving = inbox::serve(Rc::clone(&shard), messages);
@@ -215,10 +215,11 @@ impl Shard {
     pub fn maintain(self: &Rc<Self>) {
         self.announce_all_companions();
         self.tiering().resume_leader_recoveries();
-        let open = maintenance::keep_open_logs(Rc::clone(self));
+        let open = maintenance::maintain_open_logs(Rc::clone(self));
         tasks::background(named(Work::Retention, open));
         for directory in self.directories().online() {
-            let unopened = maintenance::keep_unopened_logs(Rc::clone(self), Rc::clone(directory));
+            let unopened =
+                maintenance::maintain_unopened_logs(Rc::clone(self), Rc::clone(directory));
             tasks::background(named(Work::Retention, unopened));
         }
         if self.config().log_cleaner {
@@ -241,9 +242,9 @@ impl Shard {
         if self.task_watch.pauses().has_watchdog {
             tasks::foreground(super::pause_timer::run(Rc::clone(self)));
         }
-        let minutes = maintenance::keep_minutes(Rc::clone(self));
+        let minutes = maintenance::snapshot_every_minute(Rc::clone(self));
         tasks::background(named(Work::Latencies, minutes));
-        let history = maintenance::keep_history(Rc::clone(self));
+        let history = maintenance::record_history(Rc::clone(self));
         tasks::background(named(Work::Latencies, history));
     }
 
@@ -303,7 +304,7 @@ impl Shard {
             }
         }
         for directory in self.directories().all() {
-            self.empty_journal(directory).await;
+            self.drain_journal(directory).await;
         }
         let checkpoint = async |partition: Rc<Partition>| {
             if let Err(error) = partition.log().checkpoint().await {

@@ -37,19 +37,19 @@ impl Shard {
     #[boxed]
     pub async fn load_report(self: Rc<Self>) -> Result<LoadReport, Rejection> {
         let cluster = self.metadata.cluster().clone();
-        let (mut held, mut pace) = (
+        let (mut logs_by_shard, mut pace) = (
             vec![Vec::new(); usize::from(self.shards().get())],
             self.pace(),
         );
         for (log, partition) in cluster.topics().flat_map(|it| it.logs()) {
             if partition.replicas.contains(&self.broker()) {
-                held[usize::from(self.owner(log).0)].push(log);
+                logs_by_shard[usize::from(self.owner(log).0)].push(log);
             }
             pace.step().await;
         }
         let shards = self
             .all_shards()
-            .zip(held)
+            .zip(logs_by_shard)
             .map(|(id, logs)| self.on(id, move |owner| measure(owner, logs)));
         let loads = join::all(shards, usize::from(self.shards().get()))
             .await
@@ -68,7 +68,7 @@ impl Shard {
             && !self
                 .directories()
                 .iter()
-                .any(|it| it.state().takes_replicas())
+                .any(|it| it.state().accepts_replicas())
         {
             // Without an entry, the space would count as unlimited.
             directories.push(DirectoryLoad::CLOSED);
@@ -81,20 +81,22 @@ impl Shard {
 
     pub(super) fn directory_loads(&self) -> Vec<DirectoryLoad> {
         let states = self.directories().iter().map(|it| it.state());
-        let loads = states.filter(|it| it.takes_replicas()).filter_map(|state| {
-            let space = state.space().filter(|it| it.total > 0)?;
-            Some(DirectoryLoad {
-                index: state.index().0,
-                capacity: space.used.saturating_add(space.usable),
-                used: space.used,
-            })
-        });
+        let loads = states
+            .filter(|it| it.accepts_replicas())
+            .filter_map(|state| {
+                let space = state.space().filter(|it| it.total > 0)?;
+                Some(DirectoryLoad {
+                    index: state.index().0,
+                    capacity: space.used.saturating_add(space.usable),
+                    used: space.used,
+                })
+            });
         loads.collect()
     }
 }
 
 async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Rejection> {
-    let (known, mut closed) = (shard.closed_sizes.0.take(), BTreeMap::new());
+    let (cached, mut closed) = (shard.closed_sizes.0.take(), BTreeMap::new());
     let (mut replicas, mut pace, mut refreshes) =
         (Vec::new(), shard.pace(), 0..REFRESHES_PER_REPORT);
     let now = millrace_runtime::now();
@@ -104,7 +106,7 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Reject
             continue;
         };
         let is_closed = shard.partitions.open(log).is_none();
-        let size = match known.get(&log) {
+        let size = match cached.get(&log) {
             Some(size)
                 if is_closed && (now - size.1 < CLOSED_SIZE_AGE || refreshes.next().is_none()) =>
             {
@@ -123,7 +125,11 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Reject
         };
         if let Some(partition) = shard.partitions.open(log) {
             let waiting = shard.partitions.open(log.companion(Companion::Waiting));
-            replica.produced = waiting.as_ref().unwrap_or(&partition).taken().bytes;
+            replica.produced = waiting
+                .as_ref()
+                .unwrap_or(&partition)
+                .produced_totals()
+                .bytes;
             replica.consumed = partition.consumed_bytes();
         } else {
             closed.insert(log, size);

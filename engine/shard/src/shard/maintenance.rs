@@ -32,22 +32,22 @@ use crate::stall;
 
 /// An unused log is opened when its retention is due, and at least this often for compaction.
 /// Opening may scan a segment.
-const UNOPENED_MS: i64 = 60 * 60 * 1000;
+const UNOPENED_CHECK_INTERVAL_MS: i64 = 60 * 60 * 1000;
 
 /// Retry delay in milliseconds for a log that is still overdue after maintenance. An immediate
 /// retry would be a busy loop.
-const OVERDUE_PAUSE_MS: i64 = 100;
+const OVERDUE_RETRY_MS: i64 = 100;
 
 /// Average pause between two unopened logs of a shard, so that the scans never saturate a core.
 const UNOPENED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The device is low on space when less than its size divided by this is free.
-const SHORT_PART: u64 = 20;
+const LOW_SPACE_DIVISOR: u64 = 20;
 
-/// A log that hit a full disk rechecks at this interval, and resumes when `SPACE_BACK` bytes are
+/// A log that hit a full disk rechecks at this interval, and resumes when `RESUME_FREE_BYTES` bytes are
 /// free.
-const SPACE_PAUSE_MS: i64 = 1_000;
-const SPACE_BACK: u64 = 4 << 20;
+const SPACE_CHECK_INTERVAL_MS: i64 = 1_000;
+const RESUME_FREE_BYTES: u64 = 4 << 20;
 
 /// The maintenance work that is due on a shard.
 #[derive(Default)]
@@ -67,7 +67,7 @@ impl MaintenanceSchedule {
 
     /// Requests a full round, and waits until it has ended.
     pub(super) async fn run_round(&self) {
-        self.rounds.pass().await;
+        self.rounds.run_round().await;
     }
 
     /// Returns the logs that are due for compaction.
@@ -77,7 +77,7 @@ impl MaintenanceSchedule {
 }
 
 /// Maintains the open logs. Never returns.
-pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
+pub(super) async fn maintain_open_logs(shard: Rc<Shard>) {
     let mut next_round = millrace_runtime::now() + shard.config().log_retention_check.0;
     loop {
         let earlier_deadline = or(
@@ -94,7 +94,7 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         if is_round {
             next_round = now + interval;
         }
-        let is_round = is_round || requested.is_some() || shard.has_filled_up();
+        let is_round = is_round || requested.is_some() || shard.take_disk_full();
         let logs = if is_round {
             shard.partitions.all_open()
         } else {
@@ -103,15 +103,15 @@ pub(super) async fn keep_open_logs(shard: Rc<Shard>) {
         let mut time_slice = TimeSlice::default();
         for partition in logs {
             let activity = Work::Retention.on(partition.id());
-            let looking = named(
+            let task = named(
                 activity,
                 maintain_unless_stalled(&shard, &partition, is_round),
             );
-            time_slice.awaiting(looking).await;
+            time_slice.awaiting(task).await;
             time_slice.proceed().await;
         }
         shard.maintenance.rounds.end(requested);
-        match wait(&shard, next_round) {
+        match time_until_due(&shard, next_round) {
             Some(wait) => or(sleep(wait), earlier_deadline).await,
             None => {
                 // The deadline of a closed log would suppress the wake-up for the next open one.
@@ -141,12 +141,12 @@ fn take_due(shard: &Shard) -> Vec<Rc<Partition>> {
 }
 
 /// Returns the time until the next deadline or round, or `None` if no log is open.
-fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
+fn time_until_due(shard: &Shard, next_round: Instant) -> Option<Duration> {
     if !shard.partitions.has_open() {
         return None;
     }
     let until_round = next_round.saturating_duration_since(millrace_runtime::now());
-    let Some(nearest) = shard.maintenance.deadlines.nearest() else {
+    let Some(nearest) = shard.maintenance.deadlines.earliest() else {
         return Some(until_round);
     };
     let until_nearest = clock::until(nearest).unwrap_or(until_round);
@@ -155,7 +155,7 @@ fn wait(shard: &Shard, next_round: Instant) -> Option<Duration> {
 
 /// Like [`maintain_if_due`], but a stalled disk does not delay the logs on the others.
 async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round: bool) {
-    if !shard.directories().has_several() {
+    if !shard.directories().has_multiple() {
         return maintain_if_due(shard, partition, is_round).await;
     }
     let (owner, owned) = (Rc::clone(shard), Rc::clone(partition));
@@ -167,7 +167,7 @@ async fn maintain_unless_stalled(shard: &Rc<Shard>, partition: &Rc<Partition>, i
             .await
             .is_none()
     {
-        let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_PAUSE_MS));
+        let retry = Timestamp(clock::timestamp().0.saturating_add(SPACE_CHECK_INTERVAL_MS));
         let deadlines = &shard.maintenance.deadlines;
         deadlines.record_next_deadline(partition.id(), Some(retry), retry);
     }
@@ -180,8 +180,10 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
     let space = || partition.directory().state().space();
     shard.uploads().start(partition);
     let deadline = log.next_deadline();
-    let was_full = log.lacks_space();
-    if is_round || log.is_outgrown() && space().is_some_and(|it| it.usable < it.total / SHORT_PART)
+    let was_full = log.is_out_of_space();
+    if is_round
+        || log.exceeds_retention_size()
+            && space().is_some_and(|it| it.usable < it.total / LOW_SPACE_DIVISOR)
     {
         maintain(shard, partition).await;
     } else if deadline.is_some_and(|deadline| deadline <= clock::timestamp()) {
@@ -191,32 +193,32 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
         partition.settle();
         partition.write();
     }
-    let is_full = log.lacks_space();
+    let is_full = log.is_out_of_space();
     let spare_bytes = || partition.directory().storage().stats().recycled_bytes;
     if is_full
         || is_round && spare_bytes() > 0 && space().is_some_and(|it| it.usable < spare_bytes())
     {
         super::spare_files::release_all(shard);
     }
-    if is_full && space().is_none_or(|it| it.usable >= SPACE_BACK) {
-        log.space_is_back();
+    if is_full && space().is_none_or(|it| it.usable >= RESUME_FREE_BYTES) {
+        log.on_space_available();
         partition.settle();
         partition.write();
     }
     if was_full || is_full {
         // Requeue it for destaging: it has left the journal's queue, and accepts no writes while
         // the journal holds too much of its data.
-        partition.record_held();
+        partition.queue_if_journaled();
     }
     partition.repair_if_damaged();
     shard.uploads().start_verification(partition);
-    shard.maintenance.to_compact.consider(partition);
+    shard.maintenance.to_compact.schedule_if_due(partition);
     let now = clock::timestamp();
-    let check = Timestamp(now.0.saturating_add(SPACE_PAUSE_MS));
-    let check = log.lacks_space().then_some(check);
+    let check = Timestamp(now.0.saturating_add(SPACE_CHECK_INTERVAL_MS));
+    let check = log.is_out_of_space().then_some(check);
     let deadline = log.next_deadline().into_iter().chain(check).min();
     let not_before = match deadline {
-        Some(deadline) if deadline <= now => Timestamp(now.0.saturating_add(OVERDUE_PAUSE_MS)),
+        Some(deadline) if deadline <= now => Timestamp(now.0.saturating_add(OVERDUE_RETRY_MS)),
         _ => now,
     };
     shard
@@ -257,14 +259,14 @@ async fn maintain(shard: &Shard, partition: &Rc<Partition>) {
 
 /// Removes the leftovers of deleted topics from a directory, then periodically applies retention to
 /// its unopened logs until it fails.
-pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory>) {
+pub(super) async fn maintain_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory>) {
     // Before joining, the image may lack existing topics, whose logs would be mistaken for
     // leftovers.
     shard.joined().wait().await;
     shard.remove_leftovers(&directory).await;
-    let mut known: HashMap<LogId, Closed> = HashMap::default();
+    let mut closed_logs: HashMap<LogId, Closed> = HashMap::default();
     let pause = UNOPENED_PAUSE * shard.directories().all().len() as u32;
-    let is_here = |id| {
+    let is_in_directory = |id| {
         shard
             .directories()
             .of(id)
@@ -272,18 +274,18 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
     };
     while directory.is_online() {
         reserve_for_eviction(&shard, &directory).await;
-        pass_interval(&shard).await;
-        let found = match directory.storage().directories().await {
-            Ok(found) => found,
+        sleep_check_interval(&shard).await;
+        let on_disk = match directory.storage().directories().await {
+            Ok(on_disk) => on_disk,
             Err(error) => {
                 millrace_log::warn!(%error, "retention could not list the logs");
                 continue;
             }
         };
-        let mut before = std::mem::take(&mut known);
-        for id in found
+        let mut before = std::mem::take(&mut closed_logs);
+        for id in on_disk
             .into_iter()
-            .filter(|id| shard.owns(*id) && is_here(*id))
+            .filter(|id| shard.owns(*id) && is_in_directory(*id))
         {
             if shard.partitions.is_in_use(id) || !shard.metadata.is_held(id) {
                 continue;
@@ -298,11 +300,11 @@ pub(super) async fn keep_unopened_logs(shard: Rc<Shard>, directory: Rc<Directory
                     && (closed.evicts_early || !evicts_early)
             };
             if let Some(closed) = before.remove(&id).filter(is_known) {
-                known.insert(id, closed);
+                closed_logs.insert(id, closed);
                 continue;
             }
-            let due = keep_unopened(&shard, id).await;
-            known.insert(
+            let due = maintain_unopened(&shard, id).await;
+            closed_logs.insert(
                 id,
                 Closed {
                     due,
@@ -322,7 +324,7 @@ async fn reserve_for_eviction(shard: &Rc<Shard>, directory: &Rc<Directory>) {
         && directory
             .state()
             .space()
-            .is_none_or(|it| it.usable >= SPACE_BACK)
+            .is_none_or(|it| it.usable >= RESUME_FREE_BYTES)
         && shard.directories().check_mounted(directory).await.is_ok()
         && let Err(error) = directory.storage().reserve_for_eviction().await
     {
@@ -331,16 +333,16 @@ async fn reserve_for_eviction(shard: &Rc<Shard>, directory: &Rc<Directory>) {
 }
 
 /// Sleeps for `log.retention.check.interval.ms`, following changes to that setting.
-async fn pass_interval(shard: &Shard) {
+async fn sleep_check_interval(shard: &Shard) {
     let started_at = millrace_runtime::now();
     loop {
         let changed = shard.config.changed();
         let end = started_at + shard.config().log_retention_check.0;
-        let left = end.saturating_duration_since(millrace_runtime::now());
-        if left.is_zero() {
+        let remaining = end.saturating_duration_since(millrace_runtime::now());
+        if remaining.is_zero() {
             return;
         }
-        or(sleep(left), changed).await;
+        or(sleep(remaining), changed).await;
     }
 }
 
@@ -354,8 +356,12 @@ struct Closed {
 }
 
 /// Opens a log to apply retention. Returns when it is next due.
-pub(super) async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
-    let at_last = Timestamp(clock::timestamp().0.saturating_add(UNOPENED_MS));
+pub(super) async fn maintain_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
+    let at_last = Timestamp(
+        clock::timestamp()
+            .0
+            .saturating_add(UNOPENED_CHECK_INTERVAL_MS),
+    );
     // The error is already logged.
     let Ok(partition) = shard.replica(id).await else {
         return at_last;
@@ -371,7 +377,7 @@ pub(super) async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
         .chain(uploads)
         .min();
     // Keep a log with a fault open, because closing it would discard the fault's record.
-    if !shard.maintenance.to_compact.consider(&partition)
+    if !shard.maintenance.to_compact.schedule_if_due(&partition)
         && !partition.has_problem()
         && !has_uploads
         && partition.log().unconfirmed_eviction().is_none()
@@ -384,9 +390,9 @@ pub(super) async fn keep_unopened(shard: &Rc<Shard>, id: LogId) -> Timestamp {
 
 impl Shard {
     /// Returns whether a log has hit a full disk since the last call.
-    fn has_filled_up(&self) -> bool {
+    fn take_disk_full(&self) -> bool {
         let host = self.replicas.get();
-        host.is_some_and(|host| host.problems.has_filled_up())
+        host.is_some_and(|host| host.problems.take_disk_full())
     }
 }
 
@@ -401,20 +407,20 @@ pub(super) async fn sweep_stalled(shard: Rc<Shard>) {
 }
 
 /// Takes a snapshot of the latencies every minute while there is activity. Never returns.
-pub(super) async fn keep_minutes(shard: Rc<Shard>) {
+pub(super) async fn snapshot_every_minute(shard: Rc<Shard>) {
     let latencies = shard.metrics.latencies();
     loop {
         latencies.fresh().await;
         sleep(MINUTE).await;
         latencies.rotate_minute(millrace_runtime::now()).await;
         for service in shard.services.iter() {
-            service.minute_over().await;
+            service.minute_ended().await;
         }
     }
 }
 
 /// Completes each step of the history in which there was activity. Never returns.
-pub(super) async fn keep_history(shard: Rc<Shard>) {
+pub(super) async fn record_history(shard: Rc<Shard>) {
     let latencies = shard.metrics.latencies();
     loop {
         let end_ms = latencies.open_step(clock::system_ms).await;
@@ -425,7 +431,7 @@ pub(super) async fn keep_history(shard: Rc<Shard>) {
         latencies.close_step();
         super::recovery::high_watermarks::store_all(&shard);
         for service in shard.services.iter() {
-            service.step_over(&shard, end_ms);
+            service.step_ended(&shard, end_ms);
         }
         shard.forget_deleted_topics().await;
     }

@@ -25,7 +25,7 @@ use super::tiering::leader_recovery::check_recovered;
 use crate::notice::Notify;
 
 /// How long producers wait for a leadership handover to this broker. A handover takes about 50 ms.
-const SUCCESSION: Duration = Duration::from_millis(500);
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Identifies the partitions of a topic, or their companions of one kind.
 type SettingsKey = (TopicId, Option<Companion>);
@@ -58,7 +58,7 @@ impl MetadataImage {
     }
 
     /// Replaces the image with `next`. `changes` lists the differences.
-    pub(super) fn become_image(&self, next: &Cluster, changes: &[Changed]) {
+    pub(super) fn replace_image(&self, next: &Cluster, changes: &[Changed]) {
         self.cluster.replace(next.clone());
         self.changed.notify();
         let mut are_defaults_others = false;
@@ -132,7 +132,7 @@ impl MetadataImage {
     pub fn settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, _) = find(&cluster, log)?;
-        Ok(self.known_settings(topic, log.companion_kind()))
+        Ok(self.cached_settings(topic, log.companion_kind()))
     }
 
     /// Like `settings`, for a partition that clients may write to.
@@ -149,7 +149,7 @@ impl MetadataImage {
         ) {
             check_writable(topic)?;
         }
-        Ok(self.known_settings(topic, log.companion_kind()))
+        Ok(self.cached_settings(topic, log.companion_kind()))
     }
 
     /// Returns the log that takes a partition's produced batches and markers: its waiting log if the
@@ -161,13 +161,13 @@ impl MetadataImage {
         }
     }
 
-    fn known_settings(&self, topic: &ClusterTopic, kind: Option<Companion>) -> Rc<TopicSettings> {
+    fn cached_settings(&self, topic: &ClusterTopic, kind: Option<Companion>) -> Rc<TopicSettings> {
         if kind.is_none() && topic.overrides.is_empty() && !is_internal_topic(&topic.name) {
             return self.defaults();
         }
         let mut settings = self.settings.borrow_mut();
-        let known = settings.entry((topic.id, kind));
-        Rc::clone(known.or_insert_with(|| {
+        let entry = settings.entry((topic.id, kind));
+        Rc::clone(entry.or_insert_with(|| {
             let settings = of_topic(&self.defaults(), topic);
             Rc::new(match kind {
                 Some(kind) => of_companion(settings, kind),
@@ -185,7 +185,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// The partition does not exist, or this broker is not its leader.
-    pub fn led(&self, log: LogId) -> Result<LeaderEpoch, Rejection> {
+    pub fn leading_epoch(&self, log: LogId) -> Result<LeaderEpoch, Rejection> {
         let cluster = self.cluster.borrow();
         let (topic, partition) = find(&cluster, log)?;
         match partition.leader {
@@ -219,27 +219,27 @@ impl MetadataImage {
     }
 
     /// If this broker is the successor of a partition's stopping leader, waits for the handover,
-    /// for at most [`SUCCESSION`]. Otherwise returns at once.
+    /// for at most [`HANDOVER_TIMEOUT`]. Otherwise returns at once.
     pub async fn succession(&self, log: LogId) {
-        let over = async {
+        let completed = async {
             loop {
                 let changed = self.changed.notified();
-                if !self.succeeds(log) {
+                if !self.is_successor(log) {
                     return;
                 }
                 changed.await;
             }
         };
-        or(over, sleep(SUCCESSION)).await;
+        or(completed, sleep(HANDOVER_TIMEOUT)).await;
     }
 
     /// Returns whether this broker is about to take over a partition from a stopping leader.
-    pub fn succeeds(&self, log: LogId) -> bool {
+    pub fn is_successor(&self, log: LogId) -> bool {
         self.cluster.borrow().successor(log) == Some(self.broker)
     }
 
     /// Returns whether this broker is shutting down.
-    pub fn is_leaving(&self) -> bool {
+    pub fn is_shutting_down(&self) -> bool {
         let cluster = self.cluster.borrow();
         let broker = cluster.broker(self.broker);
         broker.is_some_and(|broker| broker.state == BrokerState::ShuttingDown)
@@ -322,12 +322,12 @@ pub fn default_replication(shard: &super::Shard) -> usize {
 
 /// Returns a topic's current maximum batch size: `max.message.bytes`, or less while some brokers
 /// may not support long frames.
-pub fn longest_batch(shard: &super::Shard, settings: &TopicSettings) -> usize {
+pub fn max_batch_len(shard: &super::Shard, settings: &TopicSettings) -> usize {
     let has_long_frames = shard.metadata().cluster().feature_level() >= LONG_FRAMES;
-    let longest = settings.max_message_bytes as usize;
+    let max_len = settings.max_message_bytes as usize;
     match has_long_frames {
-        true => longest,
-        false => longest.min(SHORT_BATCH_LEN),
+        true => max_len,
+        false => max_len.min(SHORT_BATCH_LEN),
     }
 }
 
@@ -416,19 +416,19 @@ pub fn check_changes(
     changes: &[(String, Option<String>)],
 ) -> Result<TopicSettings, Rejection> {
     let cluster = shard.metadata.cluster();
-    let present = cluster.topic_named(topic).into_iter();
+    let present = cluster.topic_by_name(topic).into_iter();
     let present = present.flat_map(|topic| &topic.overrides);
-    let stays = |entry: &&Override| changes.iter().all(|(name, _)| *name != entry.name);
-    let stays: Vec<Override> = present.filter(stays).cloned().collect();
+    let unchanged = |entry: &&Override| changes.iter().all(|(name, _)| *name != entry.name);
+    let unchanged: Vec<Override> = present.filter(unchanged).cloned().collect();
     let set = changes.iter();
     let set = set.filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
     let changed = TopicSettings::resolve(
-        &resolve(&shard.metadata.defaults(), &stays),
+        &resolve(&shard.metadata.defaults(), &unchanged),
         &set.collect::<Vec<_>>(),
     )
     .map_err(|error| Rejection::new(ErrorCode::InvalidConfig, error.to_string()))?;
     let is_switched = |it: &ClusterTopic| it.has_companion(Companion::Waiting) != changed.delays();
-    if cluster.topic_named(topic).is_some_and(is_switched) {
+    if cluster.topic_by_name(topic).is_some_and(is_switched) {
         let message =
             "delivery.delay.max.ms cannot change from or to 0; create a new topic instead";
         return Err(Rejection::new(ErrorCode::InvalidConfig, message));
@@ -529,7 +529,7 @@ mod tests {
         }
     }
 
-    fn elsewhere() -> LogId {
+    fn unknown_log() -> LogId {
         LogId {
             topic: TopicId([9; 16]),
             partition: PartitionId(0),
@@ -569,7 +569,7 @@ mod tests {
             ],
         };
         let applied = next.apply(Index(100), &command).unwrap();
-        topics.become_image(&next, &applied.changes);
+        topics.replace_image(&next, &applied.changes);
         let settings = topics.settings(log(0)).unwrap();
         assert_eq!(settings.min_insync_replicas, 2);
         assert_eq!(settings.retention_ms, Some(5), "the topic's own wins");
@@ -577,12 +577,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_leader_leads() {
+    fn only_the_assigned_leader_has_a_leading_epoch() {
         let topics = topics(1);
-        assert!(topics.led(log(0)).is_ok() && topics.is_held(log(0)));
-        let rejection = topics.led(elsewhere()).unwrap_err();
+        assert!(topics.leading_epoch(log(0)).is_ok() && topics.is_held(log(0)));
+        let rejection = topics.leading_epoch(unknown_log()).unwrap_err();
         assert_eq!(rejection.code, ErrorCode::NotLeaderOrFollower);
         assert_eq!(rejection.message, "broker 2 leads elsewhere-0");
-        assert!(!topics.is_held(elsewhere()));
+        assert!(!topics.is_held(unknown_log()));
     }
 }

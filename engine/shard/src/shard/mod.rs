@@ -98,19 +98,19 @@ use shutdown::ShutdownState;
 use tiering::{Tiering, TieringState, Uploads};
 
 pub use directories::{Directories, DirectoryPlan};
-pub use dynamic::{bound, controller_settings};
+pub use dynamic::{apply_catch_up_limits, controller_settings};
 pub use life::{ShardParts, storage};
 pub use metadata::{
-    MetadataImage, check_changes, default_replication, longest_batch, overrides, partition_count,
+    MetadataImage, check_changes, default_replication, max_batch_len, overrides, partition_count,
     settings_of as topic_settings_of,
 };
-pub use rounds::Switchboard;
+pub use rounds::ShardRegistry;
 
 /// The state that one core owns, shared by all its tasks.
 pub struct Shard {
     info: ShardInfo,
     /// A reference to itself, for spawned tasks.
-    me: Weak<Self>,
+    weak_self: Weak<Self>,
     config: LiveConfig,
     directories: DirectoriesState,
     partitions: Partitions,
@@ -167,7 +167,7 @@ impl Shard {
     }
 
     /// Records the address on which this shard serves HTTP.
-    pub fn serves_http(&self, address: SocketAddr) {
+    pub fn set_http_address(&self, address: SocketAddr) {
         self.endpoints.set_http(address);
     }
 
@@ -281,9 +281,9 @@ impl Shard {
 
     /// Returns this shard's share of `max.connections`, which applies to each protocol separately.
     pub fn connections_limit(&self) -> usize {
-        let all = self.metadata.broker_setting("max.connections");
-        let all = all.unwrap_or(self.config().max_connections.get() as usize);
-        all.div_ceil(usize::from(self.info.shards().get()))
+        let total = self.metadata.broker_setting("max.connections");
+        let total = total.unwrap_or(self.config().max_connections.get() as usize);
+        total.div_ceil(usize::from(self.info.shards().get()))
     }
 
     pub fn joined(&self) -> Awaited<'_, ()> {
@@ -364,8 +364,8 @@ impl Shard {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
-        let each = self.all_shards().map(|shard| self.on(shard, work.clone()));
-        crate::join::all(each, usize::MAX).await
+        let calls = self.all_shards().map(|shard| self.on(shard, work.clone()));
+        crate::join::all(calls, usize::MAX).await
     }
 
     /// Returns the ids of all shards of the broker.
@@ -409,6 +409,8 @@ impl Shard {
     }
 
     fn to_rc(&self) -> Rc<Self> {
-        self.me.upgrade().expect("a borrowed shard has an owner")
+        self.weak_self
+            .upgrade()
+            .expect("a borrowed shard has an owner")
     }
 }

@@ -11,17 +11,17 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::{Changed, ClusterTopic, DiskFault, NamedKind};
 use millrace_runtime::sleep;
 use millrace_storage::disk::DiskError;
-use millrace_storage::{Copies, OpenError, RecoveryReport};
+use millrace_storage::{OpenError, RecoveryReport, ReplicaCount};
 
-use super::access::is_about_access;
+use super::access::affects_access;
 use super::partitions::{Lookup, RETRY_AFTER};
-use super::quotas::is_about_quotas;
+use super::quotas::affects_quotas;
 use super::recovery::{Candidates, high_watermarks, repair_only_replica};
 use super::{Shard, dynamic, partition_count};
 use crate::budget::Permit;
 use crate::clock;
 use crate::partition::replicas::FindPartition;
-use crate::partition::{Comparison, Directory, Partition, Remedy, partition_name};
+use crate::partition::{Comparison, Directory, Partition, RepairAction, partition_name};
 use crate::planted::{Planted, is_planted};
 use crate::tasks;
 
@@ -35,7 +35,7 @@ impl Shard {
     /// # Errors
     /// The partition does not exist, another broker leads it, or its log cannot be opened.
     pub async fn partition(self: &Rc<Self>, id: LogId) -> Result<Rc<Partition>, Rejection> {
-        self.metadata.led(id)?;
+        self.metadata.leading_epoch(id)?;
         self.replica(id).await
     }
 
@@ -146,7 +146,7 @@ impl Shard {
 
     /// Applies a metadata change on this shard.
     pub fn apply(self: &Rc<Self>, published: &Published) {
-        let begins = self.membership.set_broker_epoch(published.broker_epoch);
+        let is_new_epoch = self.membership.set_broker_epoch(published.broker_epoch);
         self.presence().learn(
             &self.metadata.cluster(),
             &published.cluster,
@@ -159,7 +159,7 @@ impl Shard {
         );
         let before = self.metadata.cluster().clone();
         self.metadata
-            .become_image(&published.cluster, &published.changes);
+            .replace_image(&published.cluster, &published.changes);
         if let Some(peers) = &self.peers {
             peers.learn(&published.cluster);
         }
@@ -169,7 +169,7 @@ impl Shard {
                 self.broker(),
             ));
         }
-        if begins {
+        if is_new_epoch {
             Candidates::register(self);
         }
         self.apply_cordons();
@@ -179,7 +179,7 @@ impl Shard {
             match change {
                 Changed::TopicDeleted { id, partitions, .. } => {
                     self.tiering().forget_descriptor(*id);
-                    deleted.extend(self.own_logs_of(*id, *partitions, before.companions(*id)));
+                    deleted.extend(self.owned_logs_of(*id, *partitions, before.companions(*id)));
                 }
                 Changed::TopicConfigs(id) => {
                     self.apply_settings(Some(*id));
@@ -211,16 +211,16 @@ impl Shard {
             self.announce_companions(deleted.iter().copied());
             self.remove_unless_restored(deleted);
         }
-        if published.changes.iter().any(is_about_access) {
+        if published.changes.iter().any(affects_access) {
             self.apply_access_changes();
         }
-        if published.changes.iter().any(is_about_quotas) {
-            self.learn_quotas();
+        if published.changes.iter().any(affects_quotas) {
+            self.reload_quotas();
         }
         for service in self.services.iter() {
             service.cluster_changed(self, &published.changes);
         }
-        if begins {
+        if is_new_epoch {
             for partition in self.partitions.all_open() {
                 self.assign(&partition);
             }
@@ -233,20 +233,21 @@ impl Shard {
     }
 
     /// Returns whether no other broker is known to have this replica's data.
-    fn has_the_only_copy(&self, log: LogId) -> bool {
+    fn has_only_copy(&self, log: LogId) -> bool {
         self.metadata.partition(log).is_ok_and(|state| {
-            let is_alone = state.replicas.len() == 1;
+            let is_only_replica = state.replicas.len() == 1;
             let in_sync = state.in_sync.iter().copied().collect();
-            Remedy::of(self.broker(), &in_sync, is_alone) == Remedy::Skip
+            RepairAction::for_replica(self.broker(), &in_sync, is_only_replica)
+                == RepairAction::Skip
         })
     }
 
     /// Returns this shard's partitions of a topic, and their companion logs.
     pub(super) fn own_logs(&self, topic: &ClusterTopic) -> impl Iterator<Item = LogId> {
-        self.own_logs_of(topic.id, partition_count(topic), topic.companions)
+        self.owned_logs_of(topic.id, partition_count(topic), topic.companions)
     }
 
-    fn own_logs_of(
+    fn owned_logs_of(
         &self,
         topic: TopicId,
         partitions: u32,
@@ -262,8 +263,8 @@ impl Shard {
     pub(super) fn remove_deleted(self: &Rc<Self>, mut logs: Vec<LogId>) {
         logs.iter()
             .for_each(|log| self.directories().record_unassigned(*log));
-        let gone = logs.iter().copied();
-        for partition in self.partitions.remove(gone, ErrorCode::UnknownTopicId) {
+        let removed = logs.iter().copied();
+        for partition in self.partitions.remove(removed, ErrorCode::UnknownTopicId) {
             let activity = Work::RemoveLog.on(partition.id());
             let removing = remove(Rc::clone(self), partition);
             tasks::background(named(activity, removing));
@@ -330,9 +331,9 @@ async fn open(shard: Rc<Shard>, id: LogId, settings: Rc<TopicSettings>) {
         Err(rejection) => return finish_opening(shard, id, Err(rejection)).await,
     };
     let head = shard.uploads().head_for_opening(id).await;
-    let turn = shard.openings.turn(directory.index()).await;
+    let permit = shard.openings.turn(directory.index()).await;
     // Boxed after the wait, so that a queued opening takes little memory.
-    let result = Box::pin(recover(&shard, directory, id, settings, head, turn)).await;
+    let result = Box::pin(recover(&shard, directory, id, settings, head, permit)).await;
     finish_opening(shard, id, result).await;
 }
 
@@ -342,23 +343,23 @@ async fn recover(
     id: LogId,
     settings: Rc<TopicSettings>,
     head: Option<Box<millrace_tier::Head>>,
-    turn: Permit,
+    permit: Permit,
 ) -> Result<Rc<Partition>, Rejection> {
     shard.prepare_layout(id).await?;
     // Without its disk, the log would be created empty below the mount point.
     shard.directories().check_mounted(&directory).await?;
     let epoch = shard.metadata.partition(id).map(|state| state.leader_epoch);
     let epoch = epoch.unwrap_or_default();
-    let is_alone = || {
+    let is_only_replica = || {
         shard
             .metadata
             .partition(id)
             .is_ok_and(|it| it.replicas.len() == 1)
     };
-    let copies = if is_alone() {
-        Copies::One
+    let copies = if is_only_replica() {
+        ReplicaCount::Single
     } else {
-        Copies::Unknown
+        ReplicaCount::Unknown
     };
     high_watermarks::load(shard, &directory).await;
     let result = directory
@@ -373,26 +374,26 @@ async fn recover(
             let name = partition_name(&shard.metadata.name(id.topic), id);
             log.set_name(&name);
             notify(&name, &report);
-            if log.has_damage() && is_alone() {
+            if log.has_damage() && is_only_replica() {
                 Box::pin(repair_only_replica(shard, &name, &log)).await?;
             }
             shard.directories().check_mounted(&directory).await?;
             shard.keep_after_removal(&directory, id).await?;
-            if is_alone() && !log.settings().tiers() {
+            if is_only_replica() && !log.settings().tiers() {
                 Box::pin(high_watermarks::check_end(&directory, &name, &log)).await?;
             }
             let partition = Partition::new(id, log, directory, shard.replicas());
-            if !shard.has_the_only_copy(id) {
-                partition.bound_cleanup();
+            if !shard.has_only_copy(id) {
+                partition.set_cleanup_limits();
             }
             // A slow store must not delay the opening of other logs.
-            drop(turn);
+            drop(permit);
             shard
                 .uploads()
                 .continue_from_store(&partition, head)
                 .await?;
             // Skipped offsets would hide the records that leader recovery finds in the store.
-            if is_alone()
+            if is_only_replica()
                 && partition.tier().comparison() == Comparison::Matches
                 && !shard.tiering().must_recover(id)
             {
@@ -405,7 +406,7 @@ async fn recover(
             }
             shard.assign(&partition);
             partition.record_problem();
-            partition.record_held();
+            partition.queue_if_journaled();
             Ok(partition)
         }
         Err(error) => Err(reject(
@@ -479,13 +480,13 @@ async fn finish_removal(shard: &Rc<Shard>, id: LogId) {
             false => unexplained = Some(directory),
         }
     }
-    shard.partitions.left(id);
+    shard.partitions.finish_removal(id);
     if let Some(directory) = unexplained {
         // After a failure, the journal keeps the records until the next start.
         shard.destage_unexplained(directory, id).await;
     }
     // An interrupted move leaves a second copy.
-    if shard.directories().has_several() || unexplained.is_some() {
+    if shard.directories().has_multiple() || unexplained.is_some() {
         shard.remove_unopened(&[id]);
     }
 }

@@ -28,7 +28,7 @@ const SLICE_TIME: Duration = Duration::from_micros(500);
 const CLOCK_ITEMS: usize = 16;
 
 /// Indivisible work on fewer items takes at most about a millisecond, and stays on the shard.
-const BESIDE_ITEMS: usize = 4096;
+const MIN_OFFLOAD_ITEMS: usize = 4096;
 
 /// How long work waits for a thread before it runs on the shard. The threads also open files, and a
 /// hung disk must not block metadata requests.
@@ -36,7 +36,7 @@ const THREAD_WAIT: Duration = Duration::from_secs(1);
 
 /// The progress of one task through its current slice.
 pub struct Pace<'a> {
-    turns: &'a MemoryBudget,
+    permits: &'a MemoryBudget,
     metrics: &'a ShardMetrics,
     items: usize,
     started_at: Option<Instant>,
@@ -45,14 +45,14 @@ pub struct Pace<'a> {
 impl Shard {
     /// Creates a `Pace` for a task on this shard.
     pub fn pace(&self) -> Pace<'_> {
-        Pace::new(self.budgets.slice_turns(), &self.metrics)
+        Pace::new(self.budgets.slice_permits(), &self.metrics)
     }
 }
 
 impl<'a> Pace<'a> {
-    fn new(turns: &'a MemoryBudget, metrics: &'a ShardMetrics) -> Self {
+    fn new(permits: &'a MemoryBudget, metrics: &'a ShardMetrics) -> Self {
         Self {
-            turns,
+            permits,
             metrics,
             items: 0,
             started_at: None,
@@ -70,9 +70,9 @@ impl<'a> Pace<'a> {
             return;
         }
         self.metrics.count(Counter::ListingPauses);
-        let turn = self.turns.acquire(1).await;
+        let permit = self.permits.acquire(1).await;
         yield_to_all().await;
-        drop(turn);
+        drop(permit);
         (self.items, self.started_at) = (0, None);
     }
 
@@ -92,11 +92,12 @@ impl<'a> Pace<'a> {
     pub async fn map<T, U>(
         &mut self,
         items: impl IntoIterator<Item = T>,
-        mut make: impl FnMut(T) -> U,
+        mut convert: impl FnMut(T) -> U,
     ) -> Vec<U> {
         let items = items.into_iter();
         let mut created = Vec::with_capacity(items.size_hint().0);
-        self.for_each(items, |item| created.push(make(item))).await;
+        self.for_each(items, |item| created.push(convert(item)))
+            .await;
         created
     }
 
@@ -105,10 +106,10 @@ impl<'a> Pace<'a> {
     pub async fn filter_map<T, U>(
         &mut self,
         items: impl IntoIterator<Item = T>,
-        mut make: impl FnMut(T) -> Option<U>,
+        mut convert: impl FnMut(T) -> Option<U>,
     ) -> Vec<U> {
         let mut created = Vec::new();
-        self.for_each(items, |item| created.extend(make(item)))
+        self.for_each(items, |item| created.extend(convert(item)))
             .await;
         created
     }
@@ -129,7 +130,7 @@ pub async fn offload<T: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    if items < BESIDE_ITEMS {
+    if items < MIN_OFFLOAD_ITEMS {
         return work();
     }
     let slot = Arc::new(Mutex::new(Some(work)));
@@ -152,7 +153,7 @@ pub async fn offload<T: Send + 'static>(
 /// Drops `value` on another thread, or inline if `items`, its approximate allocation count, is
 /// small.
 pub fn discard(items: usize, value: impl Send + 'static) {
-    if items >= BESIDE_ITEMS {
+    if items >= MIN_OFFLOAD_ITEMS {
         tasks::background(offload(items, move || drop(value)));
     }
 }
@@ -169,12 +170,15 @@ mod tests {
     use super::*;
 
     fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'static) {
-        let how = Start {
+        let options = Start {
             name: "pace".to_owned(),
             core: None,
             kind: Kind::Portable,
         };
-        millrace_runtime::start(&how, test).unwrap().join().unwrap();
+        millrace_runtime::start(&options, test)
+            .unwrap()
+            .join()
+            .unwrap();
     }
 
     #[test]
@@ -207,11 +211,11 @@ mod tests {
     fn only_large_work_leaves_the_shard() {
         run(|| async {
             let thread = || std::thread::current().id();
-            assert_eq!(offload(BESIDE_ITEMS - 1, thread).await, thread());
+            assert_eq!(offload(MIN_OFFLOAD_ITEMS - 1, thread).await, thread());
             let on_shard = thread();
             let started_at = Instant::now();
-            let elsewhere = offload(BESIDE_ITEMS, thread).await != on_shard;
-            assert!(elsewhere || started_at.elapsed() >= THREAD_WAIT);
+            let is_offloaded = offload(MIN_OFFLOAD_ITEMS, thread).await != on_shard;
+            assert!(is_offloaded || started_at.elapsed() >= THREAD_WAIT);
         });
     }
 }

@@ -21,7 +21,7 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct Partitions {
     slots: RefCell<HashMap<LogId, Slot>>,
     /// Removed partitions that are still referenced by a user or an opening task.
-    leaving: RefCell<HashSet<LogId>>,
+    removing: RefCell<HashSet<LogId>>,
     /// Notified when a slot leaves [`Slot::Opening`].
     changed: Notify,
 }
@@ -47,7 +47,7 @@ pub(super) enum Lookup {
 impl Partitions {
     /// Looks up a partition. If it has to be opened, the first caller is assigned to open it.
     pub(super) fn find(&self, id: LogId) -> Lookup {
-        if self.leaving.borrow().contains(&id) {
+        if self.removing.borrow().contains(&id) {
             // A partition can be assigned again before its old files are removed.
             return Lookup::Opening;
         }
@@ -70,8 +70,8 @@ impl Partitions {
     /// meantime.
     pub(super) fn opened(&self, id: LogId, result: Result<Rc<Partition>, Rejection>) -> bool {
         let mut slots = self.slots.borrow_mut();
-        let wanted = slots.contains_key(&id);
-        if wanted {
+        let is_expected = slots.contains_key(&id);
+        if is_expected {
             let slot = match result {
                 Ok(partition) => Slot::Open(partition),
                 Err(rejection) => Slot::Failed(rejection, millrace_runtime::now()),
@@ -80,7 +80,7 @@ impl Partitions {
         }
         drop(slots);
         self.changed.notify();
-        wanted
+        is_expected
     }
 
     /// Waits until `id` is neither being opened nor being removed, or `gives_up` returns true.
@@ -88,7 +88,7 @@ impl Partitions {
         loop {
             let changed = self.changed.notified();
             let is_opening = matches!(self.slots.borrow().get(&id), Some(Slot::Opening));
-            if !is_opening && !self.leaving.borrow().contains(&id) || gives_up() {
+            if !is_opening && !self.removing.borrow().contains(&id) || gives_up() {
                 return;
             }
             changed.await;
@@ -141,24 +141,24 @@ impl Partitions {
 
     /// Returns whether the partition's log is open, being opened or being removed.
     pub(super) fn is_in_use(&self, id: LogId) -> bool {
-        self.leaving.borrow().contains(&id)
+        self.removing.borrow().contains(&id)
             || matches!(
                 self.slots.borrow().get(&id),
                 Some(Slot::Open(_) | Slot::Opening)
             )
     }
 
-    /// Removes the partitions in `gone`, ends their users with `reason`, and returns those that were
+    /// Removes the partitions in `removed`, ends their users with `reason`, and returns those that were
     /// open. A task that is opening one learns of this from [`Partitions::opened`] and removes its
     /// files; it cannot be reopened before that.
     pub(super) fn remove(
         &self,
-        gone: impl IntoIterator<Item = LogId>,
+        removed: impl IntoIterator<Item = LogId>,
         reason: ErrorCode,
     ) -> Vec<Rc<Partition>> {
         let mut ended = Vec::new();
-        let mut leaving = self.leaving.borrow_mut();
-        for id in gone {
+        let mut leaving = self.removing.borrow_mut();
+        for id in removed {
             match self.slots.borrow_mut().remove(&id) {
                 Some(Slot::Open(partition)) => ended.push(partition),
                 Some(Slot::Opening) => {}
@@ -174,14 +174,14 @@ impl Partitions {
         ended
     }
 
-    /// Keeps an unused partition from being opened until [`Partitions::left`] is called.
+    /// Keeps an unused partition from being opened until [`Partitions::finish_removal`] is called.
     pub(super) fn block_opening(&self, id: LogId) {
-        self.leaving.borrow_mut().insert(id);
+        self.removing.borrow_mut().insert(id);
     }
 
     /// Records that a removed partition has no more users and its files are gone.
-    pub(super) fn left(&self, id: LogId) {
-        self.leaving.borrow_mut().remove(&id);
+    pub(super) fn finish_removal(&self, id: LogId) {
+        self.removing.borrow_mut().remove(&id);
         self.changed.notify();
     }
 
@@ -192,7 +192,7 @@ impl Partitions {
         // because other brokers may connect at any time.
         let unused = Rc::strong_count(partition) <= 2
             && partition.is_settled()
-            && partition.is_alone()
+            && partition.is_only_replica()
             && !partition.is_watched()
             && !partition.is_held();
         if unused {

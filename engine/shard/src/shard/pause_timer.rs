@@ -20,7 +20,7 @@ const TICK: Duration = Duration::from_millis(25);
 const MAX_TICK: Duration = Duration::from_millis(400);
 
 /// The time after a pause in which a shard may still not have read its sockets.
-const CATCH_UP: Duration = Duration::from_millis(10);
+const CATCH_UP_TIME: Duration = Duration::from_millis(10);
 
 /// Maximum pauses that wait for the watchdog.
 const MAX_PENDING: usize = 1024;
@@ -82,7 +82,7 @@ impl Shard {
     /// Returns the start of the pause in which data arrived, or `None` if the shard was running.
     pub fn pause_start(&self, arrival: Instant, now: Instant) -> Option<Instant> {
         let last = self.pause_timer.last_delay.borrow();
-        let last = last.as_ref().filter(|it| arrival <= it.end + CATCH_UP);
+        let last = last.as_ref().filter(|it| arrival <= it.end + CATCH_UP_TIME);
         // The reader may run before the timer's task does.
         let overdue = self
             .pause_timer

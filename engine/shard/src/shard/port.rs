@@ -88,7 +88,7 @@ impl<T: 'static> Port<T> {
 
     pub fn address(&self) -> Address<T> {
         Address {
-            shard: self.exchange.home,
+            shard: self.exchange.shard_id,
             id: self.id,
             generation: self.queue.generation.get(),
             value: PhantomData,
@@ -125,7 +125,7 @@ impl<T> Drop for Port<T> {
 impl<T: Send + 'static> Address<T> {
     /// Sends a value from the shard of `exchange`. A port on the same shard gets it immediately.
     pub fn send(self, exchange: &Exchange, value: T) {
-        match self.shard == exchange.home {
+        match self.shard == exchange.shard_id {
             true => self.deliver(exchange, value),
             false => exchange.post(self.shard, move |it| self.deliver(it.exchange(), value)),
         }

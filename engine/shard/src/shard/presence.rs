@@ -52,21 +52,21 @@ impl Presence {
 
     /// Updates the state from a metadata change.
     pub(super) fn learn(&self, before: &Cluster, after: &Cluster, changes: &[Changed]) {
-        let mut any = false;
+        let mut has_changed = false;
         for change in changes {
             let (Changed::Broker(broker) | Changed::BrokerGone(broker)) = change else {
                 continue;
             };
-            any = true;
+            has_changed = true;
             self.suspected_until.borrow_mut().remove(broker);
             let mut fenced = self.fenced_since.borrow_mut();
-            if serves(after, *broker) || after.broker(*broker).is_none() {
+            if is_serving(after, *broker) || after.broker(*broker).is_none() {
                 fenced.remove(broker);
-            } else if serves(before, *broker) {
+            } else if is_serving(before, *broker) {
                 fenced.insert(*broker, millrace_runtime::now());
             }
         }
-        if any {
+        if has_changed {
             self.changed.notify();
         }
     }
@@ -97,9 +97,9 @@ impl Presence {
     }
 }
 
-fn serves(cluster: &Cluster, broker: BrokerId) -> bool {
-    let known = cluster.broker(broker);
-    known.is_some_and(|known| known.state != BrokerState::Fenced)
+fn is_serving(cluster: &Cluster, broker: BrokerId) -> bool {
+    let registration = cluster.broker(broker);
+    registration.is_some_and(|registration| registration.state != BrokerState::Fenced)
 }
 
 #[cfg(test)]
@@ -114,14 +114,14 @@ mod tests {
     use millrace_replication::quorum::Index;
     use millrace_runtime::Kind;
 
-    const ONE: BrokerId = BrokerId(1);
+    const BROKER_1: BrokerId = BrokerId(1);
 
     #[test]
     fn a_response_waits_while_a_broker_is_suspected() {
         let waits = async {
             let (presence, is_reported) = (Presence::default(), Cell::new(false));
             presence.suspicions_resolved().await;
-            presence.set_suspected(ONE, true);
+            presence.set_suspected(BROKER_1, true);
             let waits = async {
                 presence.suspicions_resolved().await;
                 assert!(
@@ -132,10 +132,10 @@ mod tests {
             let task = async {
                 sleep(GRACE * 5).await;
                 is_reported.set(true);
-                presence.set_suspected(ONE, false);
+                presence.set_suspected(BROKER_1, false);
             };
             zip(waits, task).await;
-            presence.set_suspected(ONE, true);
+            presence.set_suspected(BROKER_1, true);
             presence.suspicions_resolved().await;
             assert!(
                 presence.suspected_until.borrow().is_empty(),
@@ -169,7 +169,7 @@ mod tests {
         fixture.apply(&Command::CreateCluster { cluster, level: 1 });
         fixture.apply(&Command::Register(Registration {
             cluster,
-            id: ONE,
+            id: BROKER_1,
             incarnation: IncarnationId([9; 16]),
             clean_from: None,
             rack: None,
@@ -178,23 +178,32 @@ mod tests {
             features: FEATURE_LEVELS,
         }));
         assert!(
-            !fixture.presence.was_recently_fenced(ONE),
+            !fixture.presence.was_recently_fenced(BROKER_1),
             "it was never there"
         );
-        let epoch = fixture.cluster.broker(ONE).unwrap().epoch;
+        let epoch = fixture.cluster.broker(BROKER_1).unwrap().epoch;
         let (unfence, fence) = (
-            Command::Unfence { broker: ONE, epoch },
-            Command::Fence { broker: ONE, epoch },
+            Command::Unfence {
+                broker: BROKER_1,
+                epoch,
+            },
+            Command::Fence {
+                broker: BROKER_1,
+                epoch,
+            },
         );
         fixture.apply(&unfence);
         fixture.apply(&fence);
-        assert!(fixture.presence.was_recently_fenced(ONE));
+        assert!(fixture.presence.was_recently_fenced(BROKER_1));
         fixture.apply(&unfence);
-        assert!(!fixture.presence.was_recently_fenced(ONE), "it is back");
-        fixture.apply(&fence);
-        fixture.apply(&Command::Unregister { broker: ONE });
         assert!(
-            !fixture.presence.was_recently_fenced(ONE),
+            !fixture.presence.was_recently_fenced(BROKER_1),
+            "it is back"
+        );
+        fixture.apply(&fence);
+        fixture.apply(&Command::Unregister { broker: BROKER_1 });
+        assert!(
+            !fixture.presence.was_recently_fenced(BROKER_1),
             "it is not expected back"
         );
     }

@@ -13,13 +13,13 @@ use super::Shard;
 #[derive(Default)]
 pub(super) struct ProducerIds {
     next: Cell<i64>,
-    left: Cell<u32>,
+    remaining: Cell<u32>,
 }
 
 impl ProducerIds {
     fn take(&self) -> Option<ProducerId> {
-        let left = self.left.get().checked_sub(1)?;
-        self.left.set(left);
+        let remaining = self.remaining.get().checked_sub(1)?;
+        self.remaining.set(remaining);
         let id = self.next.get();
         self.next.set(id + 1);
         Some(ProducerId(id))
@@ -27,7 +27,7 @@ impl ProducerIds {
 
     fn refill(&self, first: ProducerId, count: u32) {
         self.next.set(first.0);
-        self.left.set(count);
+        self.remaining.set(count);
     }
 }
 
@@ -70,9 +70,9 @@ mod tests {
         let ids = ProducerIds::default();
         assert_eq!(ids.take(), None);
         ids.refill(ProducerId(1_000), 2);
-        let taken = [ids.take(), ids.take(), ids.take()];
+        let allocated = [ids.take(), ids.take(), ids.take()];
         assert_eq!(
-            taken,
+            allocated,
             [Some(ProducerId(1_000)), Some(ProducerId(1_001)), None]
         );
     }

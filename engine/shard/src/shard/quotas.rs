@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_replication::cluster::{Changed, Cluster};
-use millrace_security::quota::{Account, Allowance, Limit, Quota, Quotas, SharedBy};
+use millrace_security::quota::{Account, Allowance, Limit, Quota, QuotaScope, Quotas};
 
 use super::Shard;
 use crate::notice::{Notified, Notify};
 
 /// The number of accounts at which unused ones are first swept.
-const FIRST_SWEEP: usize = 1_000;
+const INITIAL_SWEEP_THRESHOLD: usize = 1_000;
 
 /// The user name of unauthenticated clients in quotas, as in Kafka.
 const ANONYMOUS_USER: &str = "ANONYMOUS";
@@ -28,17 +28,17 @@ const ANONYMOUS_USER: &str = "ANONYMOUS";
 #[derive(Debug, Default)]
 pub struct Accounts {
     started_at: OnceLock<Instant>,
-    open: Mutex<Open>,
+    open: Mutex<OpenAccounts>,
     /// When the last delay by each kind of quota ends, or zero if there was none.
     throttled_until_ms: [AtomicU64; Quota::ALL.len()],
     /// The clients that each kind of quota delayed last.
-    throttled_clients: Mutex<BTreeMap<Quota, Arc<SharedBy>>>,
+    throttled_clients: Mutex<BTreeMap<Quota, Arc<QuotaScope>>>,
 }
 
-type Key = (Quota, SharedBy);
+type Key = (Quota, QuotaScope);
 
 #[derive(Debug, Default)]
-struct Open {
+struct OpenAccounts {
     accounts: BTreeMap<Key, Arc<Mutex<Account>>>,
     /// The number of accounts that triggers the next sweep.
     sweep_at: usize,
@@ -55,7 +55,7 @@ pub struct SharedAccount {
 #[derive(Debug)]
 pub struct Meter {
     quota: Quota,
-    clients: Arc<SharedBy>,
+    clients: Arc<QuotaScope>,
     account: SharedAccount,
     allowance: RefCell<Allowance>,
 }
@@ -88,8 +88,8 @@ impl Accounts {
     /// Returns milliseconds on a clock shared by all shards.
     fn now_ms(&self) -> u64 {
         let started_at = *self.started_at.get_or_init(millrace_runtime::now);
-        let passed = millrace_runtime::now().saturating_duration_since(started_at);
-        u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
+        let elapsed = millrace_runtime::now().saturating_duration_since(started_at);
+        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
     }
 
     fn open(self: &Arc<Self>, quota: Quota, limit: &Limit) -> SharedAccount {
@@ -97,9 +97,9 @@ impl Accounts {
         let mut open = lock(&self.open);
         let key = (quota, limit.shared_by.clone());
         let account = match open.accounts.get(&key) {
-            Some(known) => {
-                lock(known).change(now, limit.amount);
-                Arc::clone(known)
+            Some(existing) => {
+                lock(existing).change(now, limit.amount);
+                Arc::clone(existing)
             }
             None => {
                 open.sweep(now);
@@ -115,11 +115,11 @@ impl Accounts {
     }
 }
 
-impl Open {
+impl OpenAccounts {
     /// Occasionally removes accounts that are unused and have no debt. Clients choose their ids, so
     /// the map would otherwise grow without bound.
     fn sweep(&mut self, now_ms: u64) {
-        if self.accounts.len() < self.sweep_at.max(FIRST_SWEEP) {
+        if self.accounts.len() < self.sweep_at.max(INITIAL_SWEEP_THRESHOLD) {
             return;
         }
         self.accounts
@@ -135,7 +135,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl SharedAccount {
     /// Returns how long it takes to get back within the quota.
-    pub fn owed(&self) -> Duration {
+    pub fn throttle_time(&self) -> Duration {
         let now = self.all.now_ms();
         Duration::from_millis(lock(&self.account).owed_ms(now))
     }
@@ -148,7 +148,7 @@ impl SharedAccount {
 
 impl Meter {
     /// Returns how long a client must wait before it spends more.
-    pub fn owed(&self) -> Duration {
+    pub fn throttle_time(&self) -> Duration {
         let now = self.account.all.now_ms();
         let mut allowance = self.allowance.borrow_mut();
         let Some(renewal) = allowance.due(now) else {
@@ -189,7 +189,7 @@ impl ShardQuotas {
     }
 
     /// Returns whether any quotas are configured.
-    pub fn exist(&self) -> bool {
+    pub fn is_configured(&self) -> bool {
         self.all.borrow().is_some()
     }
 
@@ -206,14 +206,15 @@ impl ShardQuotas {
 
     /// Describes the clients that each kind of quota delayed last.
     pub fn throttled_clients(&self) -> BTreeMap<String, String> {
-        let describe = |clients: &SharedBy| match clients {
-            SharedBy::User(user) => format!("user {user:?}"),
-            SharedBy::Client(client) => format!("client {client:?}"),
-            SharedBy::UserClient(user, client) => format!("client {client:?} of user {user:?}"),
-            SharedBy::Address(address) => format!("address {address}"),
+        let describe = |clients: &QuotaScope| match clients {
+            QuotaScope::User(user) => format!("user {user:?}"),
+            QuotaScope::Client(client) => format!("client {client:?}"),
+            QuotaScope::UserClient(user, client) => format!("client {client:?} of user {user:?}"),
+            QuotaScope::Address(address) => format!("address {address}"),
         };
-        let all = lock(&self.accounts.throttled_clients);
-        all.iter()
+        let by_quota = lock(&self.accounts.throttled_clients);
+        by_quota
+            .iter()
             .map(|(quota, it)| (quota.name().to_owned(), describe(it)))
             .collect()
     }
@@ -225,16 +226,18 @@ impl ShardQuotas {
 
     /// Returns whether a client's cached quotas are still current.
     pub fn are_current(&self, quotas: &ClientQuotas) -> bool {
-        let all = self.all.borrow();
-        all.as_ref().is_some_and(|all| Rc::ptr_eq(all, &quotas.all))
+        let quota_set = self.all.borrow();
+        quota_set
+            .as_ref()
+            .is_some_and(|quota_set| Rc::ptr_eq(quota_set, &quotas.all))
     }
 
     /// Resolves a client's quotas, which may be cached while they are current. Returns `None` if no
     /// quotas are configured.
     pub fn of_client(&self, user: Option<&str>, client_id: &str) -> Option<ClientQuotas> {
-        let all = self.all.borrow().clone()?;
+        let quota_set = self.all.borrow().clone()?;
         let user = user.unwrap_or(ANONYMOUS_USER);
-        let limit = |quota| all.of_client(quota, user, client_id);
+        let limit = |quota| quota_set.of_client(quota, user, client_id);
         let meter = |quota| limit(quota).map(|limit| (self.meter(quota, &limit), limit.amount));
         let mutations = limit(Quota::ControllerMutations);
         Some(ClientQuotas {
@@ -243,7 +246,7 @@ impl ShardQuotas {
             time: meter(Quota::RequestTime).map(|(meter, _)| meter),
             mutations: mutations
                 .map(|limit| self.accounts.open(Quota::ControllerMutations, &limit)),
-            all,
+            all: quota_set,
         })
     }
 
@@ -258,8 +261,8 @@ impl ShardQuotas {
         let account = self.accounts.open(quota, limit);
         let mut meters = self.meters.borrow_mut();
         let key = (quota, limit.shared_by.clone());
-        if let Some(known) = meters.get(&key).and_then(Weak::upgrade) {
-            return known;
+        if let Some(existing) = meters.get(&key).and_then(Weak::upgrade) {
+            return existing;
         }
         if meters.len().is_power_of_two() {
             meters.retain(|_, meter| meter.strong_count() > 0);
@@ -293,13 +296,13 @@ impl Shard {
     }
 
     /// Reloads the quotas from the current metadata.
-    pub(super) fn learn_quotas(&self) {
+    pub(super) fn reload_quotas(&self) {
         self.quotas.learn(&self.metadata.cluster());
     }
 }
 
 /// Returns whether a change affects quotas.
-pub(super) fn is_about_quotas(change: &Changed) -> bool {
+pub(super) fn affects_quotas(change: &Changed) -> bool {
     matches!(change, Changed::Quotas(_))
 }
 
@@ -310,7 +313,7 @@ mod tests {
     fn limit(user: usize, amount: f64) -> Limit {
         Limit {
             amount,
-            shared_by: SharedBy::User(user.to_string()),
+            shared_by: QuotaScope::User(user.to_string()),
         }
     }
 
@@ -323,17 +326,17 @@ mod tests {
                 .each_ref()
                 .map(|shard| shard.meter(Quota::ProducerBytes, &limit(0, 10.0)))
         };
-        let [one, other] = meters();
-        assert!(Rc::ptr_eq(&one, &meters()[0]));
-        assert_eq!(other.owed(), Duration::ZERO);
-        one.spend(1e6);
-        assert!(one.owed() > Duration::from_secs(90_000));
-        drop((one, other));
-        for user in 1..=2 * FIRST_SWEEP {
+        let [first, other] = meters();
+        assert!(Rc::ptr_eq(&first, &meters()[0]));
+        assert_eq!(other.throttle_time(), Duration::ZERO);
+        first.spend(1e6);
+        assert!(first.throttle_time() > Duration::from_secs(90_000));
+        drop((first, other));
+        for user in 1..=2 * INITIAL_SWEEP_THRESHOLD {
             accounts.open(Quota::ProducerBytes, &limit(user, 10.0));
         }
-        assert!(lock(&accounts.open).accounts.len() <= FIRST_SWEEP + 1);
+        assert!(lock(&accounts.open).accounts.len() <= INITIAL_SWEEP_THRESHOLD + 1);
         let [_, other] = meters();
-        assert!(other.owed() > Duration::from_secs(90_000));
+        assert!(other.throttle_time() > Duration::from_secs(90_000));
     }
 }

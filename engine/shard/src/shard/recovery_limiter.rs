@@ -20,13 +20,13 @@ use crate::tasks;
 const BYTES_PER_OPENING: usize = 4 << 20;
 
 /// Bounds on concurrent openings. They mostly wait for the disk and share its flushes.
-const MIN_TURNS: usize = 4;
-const MAX_TURNS: usize = 32;
+const MIN_PERMITS: usize = 4;
+const MAX_PERMITS: usize = 32;
 
 /// Limits how many logs a shard recovers at a time.
 pub(super) struct RecoveryLimiter {
     /// The permits of each directory, so that a hung disk does not take those of the others.
-    turns: Vec<MemoryBudget>,
+    permits: Vec<MemoryBudget>,
     max_workers: usize,
     queue: RefCell<VecDeque<LogId>>,
     workers: Cell<usize>,
@@ -35,11 +35,11 @@ pub(super) struct RecoveryLimiter {
 impl RecoveryLimiter {
     /// Creates the limit for a shard with this `shard.memory.bytes`.
     pub(super) fn new(shard_memory: usize, directories: usize) -> Self {
-        let turns = (shard_memory / BYTES_PER_OPENING).clamp(MIN_TURNS, MAX_TURNS);
-        let each = (turns / directories).max(2);
+        let turns = (shard_memory / BYTES_PER_OPENING).clamp(MIN_PERMITS, MAX_PERMITS);
+        let per_directory = (turns / directories).max(2);
         Self {
-            turns: (0..directories)
-                .map(|_| MemoryBudget::new(each, usize::MAX))
+            permits: (0..directories)
+                .map(|_| MemoryBudget::new(per_directory, usize::MAX))
                 .collect(),
             max_workers: turns / 2,
             queue: RefCell::default(),
@@ -49,8 +49,8 @@ impl RecoveryLimiter {
 
     /// Waits until one more log may be recovered.
     pub(super) async fn turn(&self, directory: DirectoryIndex) -> Permit {
-        let turn = self.turns[usize::from(directory.0)].acquire(1).await;
-        turn.expect("one permit is within the limit, and the number of waiters is unlimited")
+        let permit = self.permits[usize::from(directory.0)].acquire(1).await;
+        permit.expect("one permit is within the limit, and the number of waiters is unlimited")
     }
 
     fn next(&self) -> Option<LogId> {
@@ -60,24 +60,24 @@ impl RecoveryLimiter {
 
 impl Shard {
     /// Queues a replica to be opened in the background.
-    pub(super) fn open_in_turn(self: &Rc<Self>, log: LogId) {
-        let openings = &self.openings;
-        openings.queue.borrow_mut().push_back(log);
-        if openings.workers.get() >= openings.max_workers {
+    pub(super) fn queue_opening(self: &Rc<Self>, log: LogId) {
+        let limiter = &self.openings;
+        limiter.queue.borrow_mut().push_back(log);
+        if limiter.workers.get() >= limiter.max_workers {
             return;
         }
-        openings.workers.set(openings.workers.get() + 1);
+        limiter.workers.set(limiter.workers.get() + 1);
         let shard = Rc::clone(self);
         tasks::catch_up_detached(async move {
-            let openings = &shard.openings;
-            while let Some(log) = openings.next() {
+            let limiter = &shard.openings;
+            while let Some(log) = limiter.next() {
                 // The replica may have been reassigned in the meantime.
                 if shard.metadata.is_held(log) && shard.draining().raised().is_none() {
                     // The error is already logged.
                     let _ = shard.replica(log).await;
                 }
             }
-            openings.workers.set(openings.workers.get() - 1);
+            limiter.workers.set(limiter.workers.get() - 1);
         });
     }
 }

@@ -75,9 +75,9 @@ impl Shard {
         request: TransactionRequest,
     ) -> Result<TransactionResponse, Rejection> {
         let peers = self.other_brokers()?;
-        if !is_reached(peers, broker, shard).await && !is_planted(Planted::NoRelay) {
+        if !is_connected(peers, broker, shard).await && !is_planted(Planted::NoRelay) {
             for (relay, relay_shard) in self.relays(broker) {
-                if !is_reached(peers, relay, relay_shard).await {
+                if !is_connected(peers, relay, relay_shard).await {
                     continue;
                 }
                 let relayed = Request::Relay(Box::new(Relayed {
@@ -88,12 +88,12 @@ impl Shard {
                 match peers.call(relay, relay_shard, &relayed).await {
                     // An earlier version does not relay.
                     Err(rejection) if rejection.code == ErrorCode::InvalidRequest => {}
-                    response => return about_transaction(relay, response?),
+                    response => return transaction_response(relay, response?),
                 }
             }
         }
         let request = Request::Transaction(Box::new(request));
-        about_transaction(broker, peers.call(broker, shard, &request).await?)
+        transaction_response(broker, peers.call(broker, shard, &request).await?)
     }
 
     /// Forwards another broker's request.
@@ -111,11 +111,11 @@ impl Shard {
     #[boxed]
     pub async fn relay_for(&self, broker: BrokerId, shard: ShardId) -> Option<(BrokerId, ShardId)> {
         let peers = self.peers()?;
-        if is_reached(peers, broker, shard).await || is_planted(Planted::NoRelay) {
+        if is_connected(peers, broker, shard).await || is_planted(Planted::NoRelay) {
             return None;
         }
         for (relay, relay_shard) in self.relays(broker) {
-            if is_reached(peers, relay, relay_shard).await {
+            if is_connected(peers, relay, relay_shard).await {
                 return Some((relay, relay_shard));
             }
         }
@@ -141,8 +141,9 @@ impl Shard {
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` on a standalone broker.
     pub fn other_brokers(&self) -> Result<&Peers, Rejection> {
-        let alone = || Rejection::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
-        self.peers().ok_or_else(alone)
+        let no_peers =
+            || Rejection::new(ErrorCode::BrokerNotAvailable, "there are no other brokers");
+        self.peers().ok_or_else(no_peers)
     }
 
     /// Returns the relay candidates. This broker's shards are spread over those of each relay.
@@ -158,7 +159,7 @@ impl Shard {
 
 /// Returns whether the link is up. A link whose last attempt failed is retried in the background,
 /// without waiting.
-async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
+async fn is_connected(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
     let wait = match peers.has_failed(broker, shard) {
         true => Duration::ZERO,
         false => CONNECT_WAIT,
@@ -166,7 +167,10 @@ async fn is_reached(peers: &Peers, broker: BrokerId, shard: ShardId) -> bool {
     peers.connects_within(broker, shard, wait).await
 }
 
-fn about_transaction(from: BrokerId, response: Response) -> Result<TransactionResponse, Rejection> {
+fn transaction_response(
+    from: BrokerId,
+    response: Response,
+) -> Result<TransactionResponse, Rejection> {
     match response {
         Response::Transaction(response) => Ok(*response),
         other => Err(unexpected_response(from, &format!("it answered {other:?}"))),

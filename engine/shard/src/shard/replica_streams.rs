@@ -10,7 +10,7 @@ use millrace_net::TransportLimits;
 use millrace_net::transport::{RecvStream, SendStream};
 use millrace_wire::{MessageReader, ReplicaRoute, StreamKind, encode};
 
-use crate::partition::replicas::{Incoming, Outgoing, StreamEnded, chunk_soon};
+use crate::partition::replicas::{Incoming, Outgoing, StreamEnded, chunk_with_timeout};
 use crate::peers::{PeerConnection, Peers};
 
 type Halves = (PeerStream<SendStream>, PeerStream<RecvStream>);
@@ -99,7 +99,7 @@ async fn request_route(
     send.write(&mut [request]).await?;
     let mut reader = MessageReader::default();
     loop {
-        reader.push(chunk_soon(recv).await?);
+        reader.push(chunk_with_timeout(recv).await?);
         let preface = reader.preface().map_err(|_| StreamEnded)?;
         if preface.is_some_and(|it| it.kind != StreamKind::ReplicaRoute) {
             return Ok(false);

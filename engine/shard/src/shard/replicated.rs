@@ -23,16 +23,16 @@ use crate::tasks;
 
 /// Returns the cumulative producer load of all shards.
 async fn produced(shard: Weak<Shard>) -> ProducerLoad {
-    let mut all = ProducerLoad::default();
+    let mut total = ProducerLoad::default();
     let Some(shard) = shard.upgrade() else {
-        return all;
+        return total;
     };
     let of_one = async |shard: Rc<Shard>| ProducerLoad::of(&shard.metrics);
     // A shard that has ended has no producers.
-    for one in shard.on_all(of_one).await.into_iter().flatten() {
-        all.add(&one);
+    for load in shard.on_all(of_one).await.into_iter().flatten() {
+        total.add(&load);
     }
-    all
+    total
 }
 
 impl Shard {
@@ -78,7 +78,7 @@ impl Shard {
                 true => self.budget().clone(),
                 false => self.budgets.new_follower_budget(),
             },
-            wake_for: Box::new({
+            schedule_maintenance: Box::new({
                 let shard = shard.clone();
                 move |log, deadline| {
                     if let Some(shard) = shard.upgrade() {
@@ -127,9 +127,9 @@ impl Shard {
             // The leadership begins with the change that clears the mark.
             let mut state = state.clone();
             state.leader = None;
-            return partition.assigned(&state, broker_statuses, broker_epoch);
+            return partition.apply_assignment(&state, broker_statuses, broker_epoch);
         }
-        partition.assigned(state, broker_statuses, broker_epoch);
+        partition.apply_assignment(state, broker_statuses, broker_epoch);
     }
 
     /// Raises `joined` once the broker is active in its cluster.
@@ -199,11 +199,11 @@ impl Shard {
         }
         let logs: Vec<LogId> = {
             let cluster = self.metadata.cluster();
-            let wanted: Vec<&ClusterTopic> = match topic {
+            let selected: Vec<&ClusterTopic> = match topic {
                 Some(id) => cluster.topic(id).into_iter().collect(),
                 None => cluster.topics().collect(),
             };
-            wanted
+            selected
                 .into_iter()
                 .flat_map(|it| self.own_logs(it))
                 .collect()
@@ -222,10 +222,10 @@ impl Shard {
             let partition = cluster.partition_of(log);
             partition.is_some_and(|partition| partition.replicas.len() > 1)
         };
-        let is_held = self.metadata.is_held(log);
+        let has_replica = self.metadata.is_held(log);
         let is_ready = self.membership.is_registered() && self.partitions.open(log).is_none();
-        if is_replicated && is_held && is_ready {
-            self.open_in_turn(log);
+        if is_replicated && has_replica && is_ready {
+            self.queue_opening(log);
         }
     }
 }

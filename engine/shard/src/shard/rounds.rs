@@ -13,7 +13,7 @@ use crate::clock;
 use crate::notice::{Notified, Notify};
 
 /// The maximum total offset of the clock: a hundred years.
-const FARTHEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// Counts a shard's requested and completed maintenance rounds.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Rounds {
     }
 
     /// Requests a round, and waits until one that started after this call has ended.
-    pub(super) async fn pass(&self) {
+    pub(super) async fn run_round(&self) {
         let round = self.requested.get() + 1;
         self.requested.set(round);
         self.is_requested.notify();
@@ -61,29 +61,29 @@ impl Rounds {
 
 /// The inboxes of all shards of all brokers in a process.
 #[derive(Default)]
-pub struct Switchboard(Mutex<Vec<flume::Sender<Message>>>);
+pub struct ShardRegistry(Mutex<Vec<flume::Sender<Message>>>);
 
-impl Switchboard {
+impl ShardRegistry {
     /// Registers shards to be notified.
     pub fn connect(&self, inboxes: &[flume::Sender<Message>]) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.extend_from_slice(inboxes);
+        let mut registered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        registered.extend_from_slice(inboxes);
     }
 
     /// Advances the process clock. On return, expired records are deleted, and expired group
     /// members and transactions have ended. Returns `false` and changes nothing if the offset would
     /// be too large.
-    pub async fn turn_clock(&self, by: Duration) -> bool {
-        if !clock::turn(by, FARTHEST) {
+    pub async fn advance_clock(&self, delta: Duration) -> bool {
+        if !clock::advance(delta, MAX_CLOCK_OFFSET) {
             return false;
         }
-        let all = self
+        let registered = self
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        let mut responses = Vec::with_capacity(all.len());
-        for inbox in &all {
+        let mut responses = Vec::with_capacity(registered.len());
+        for inbox in &registered {
             let (to, response) = reply();
             let work = Message::Work(Box::new(move |shard: &Rc<Shard>| {
                 let task_shard = Rc::clone(shard);

@@ -106,7 +106,11 @@ impl Shard {
                 continue;
             }
             let waiting = self.partitions.open(log.companion(Companion::Waiting));
-            let bytes = waiting.as_ref().unwrap_or(&partition).taken().bytes;
+            let bytes = waiting
+                .as_ref()
+                .unwrap_or(&partition)
+                .produced_totals()
+                .bytes;
             let state = self.metadata.partition(log).ok();
             let Some(state) = state.filter(|it| it.leader == Some(self.broker())) else {
                 continue;
@@ -132,13 +136,13 @@ impl Shard {
                 recent.pop();
             }
         }
-        let named = pace.map(recent, |(_, log, [bytes, consumed, end])| PartitionSample {
+        let samples = pace.map(recent, |(_, log, [bytes, consumed, end])| PartitionSample {
             topic: self.metadata.name(log.topic).to_string(),
             partition: log.partition.0,
             bytes,
             consumed,
             end: Some(end),
         });
-        sample.partitions = named.await;
+        sample.partitions = samples.await;
     }
 }

@@ -68,7 +68,7 @@ pub trait Service: Any {
     }
 
     /// Called at the end of each minute in which the shard was active.
-    fn minute_over(&self) -> ServiceFuture<'_, ()> {
+    fn minute_ended(&self) -> ServiceFuture<'_, ()> {
         Box::pin(async {})
     }
 
@@ -79,12 +79,12 @@ pub trait Service: Any {
     }
 
     /// Called at the end of each history step in which the shard was active.
-    fn step_over(&self, shard: &Rc<Shard>, end_ms: u64) {
+    fn step_ended(&self, shard: &Rc<Shard>, end_ms: u64) {
         let _ = (shard, end_ms);
     }
 
     /// Lists the partitions in which the service cannot serve its clients.
-    fn blocked(&self) -> Vec<Blocked> {
+    fn blocked(&self) -> Vec<UnavailablePartition> {
         Vec::new()
     }
 
@@ -102,7 +102,7 @@ pub trait Service: Any {
 
 /// A partition whose leader cannot serve clients.
 #[derive(Clone, Debug)]
-pub struct Blocked {
+pub struct UnavailablePartition {
     pub log: LogId,
     pub clients: BlockedClients,
     pub since: Timestamp,
@@ -110,7 +110,7 @@ pub struct Blocked {
     pub message: String,
 }
 
-/// The clients that a [`Blocked`] partition does not serve.
+/// The clients that a [`UnavailablePartition`] partition does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockedClients {
     All,
@@ -132,8 +132,8 @@ pub struct Services(Vec<Box<dyn Service>>);
 
 impl Services {
     /// Creates the set. Lookup is linear, so put the most used services first.
-    pub fn new(all: Vec<Box<dyn Service>>) -> Self {
-        Self(all)
+    pub fn new(services: Vec<Box<dyn Service>>) -> Self {
+        Self(services)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &(dyn Service + 'static)> {
@@ -141,11 +141,11 @@ impl Services {
     }
 
     fn get<S: Service>(&self) -> &S {
-        let mut found = self.iter().filter_map(|service| {
+        let mut matching = self.iter().filter_map(|service| {
             let service: &dyn Any = service;
             service.downcast_ref()
         });
-        found
+        matching
             .next()
             .expect("the broker installs every service before the shard runs")
     }

@@ -12,7 +12,7 @@ use millrace_replication::Rejection;
 use millrace_replication::cluster::ClusterTopic;
 use millrace_storage::JournalStats;
 
-use super::services::{Blocked, BlockedClients};
+use super::services::{BlockedClients, UnavailablePartition};
 use super::{Shard, recovery};
 use crate::clock;
 use crate::metrics::{Counter, Gauge, SchedulerStats, ShardMetrics, ShardSnapshot, thread_time};
@@ -27,11 +27,11 @@ impl Shard {
     #[boxed]
     pub async fn snapshot(&self) -> ShardSnapshot {
         self.gather().await;
-        let named =
+        let with_name =
             |(topic, traffic)| Some((self.metadata.cluster().topic(topic)?.name.clone(), traffic));
         let topics = self
             .pace()
-            .filter_map(self.metrics.topics().all(), named)
+            .filter_map(self.metrics.topics().all(), with_name)
             .await;
         let mut snapshot = self.metrics.snapshot();
         snapshot.topics = topics;
@@ -54,7 +54,7 @@ impl Shard {
     #[boxed]
     pub async fn gather(&self) {
         self.gather_logs().await;
-        self.gather_held().await;
+        self.gather_replica_count().await;
         self.gather_services().await;
         self.gather_problems();
         self.gather_memory();
@@ -77,7 +77,7 @@ impl Shard {
         let mut pace = self.pace();
         for partition in &open {
             let stats = partition.log().stats();
-            latched += u64::from(partition.log().latched().is_some());
+            latched += u64::from(partition.log().latch_reason().is_some());
             segments += stats.segments as u64;
             bytes += stats.disk_bytes;
             unsettled += partition.unsettled() as u64;
@@ -91,21 +91,21 @@ impl Shard {
     }
 
     /// Counts the replicas that this shard owns.
-    async fn gather_held(&self) {
+    async fn gather_replica_count(&self) {
         let cluster = self.metadata.cluster().clone();
-        let (mut held, mut pace) = (0, self.pace());
+        let (mut count, mut pace) = (0, self.pace());
         for (log, partition) in cluster.topics().flat_map(ClusterTopic::logs) {
-            held += u64::from(self.owns(log) && partition.replicas.contains(&self.broker()));
+            count += u64::from(self.owns(log) && partition.replicas.contains(&self.broker()));
             pace.step().await;
         }
-        self.metrics.set(Gauge::Partitions, held);
+        self.metrics.set(Gauge::Partitions, count);
     }
 
     fn gather_problems(&self) {
         let problems = self.problems();
-        let of = |kind| problems.iter().filter(move |problem| problem.kind == kind);
-        let damaged = of(ProblemKind::Damaged).count() as u64;
-        let full = of(ProblemKind::DiskFull).count() as u64;
+        let of_kind = |kind| problems.iter().filter(move |problem| problem.kind == kind);
+        let damaged = of_kind(ProblemKind::Damaged).count() as u64;
+        let full = of_kind(ProblemKind::DiskFull).count() as u64;
         let offline = self.offline().len() as u64;
         self.metrics.set(Gauge::DamagedPartitions, damaged);
         self.metrics.set(Gauge::FullPartitions, full);
@@ -115,7 +115,7 @@ impl Shard {
     }
 
     /// Returns the partitions that this shard leads but cannot serve, although their logs work.
-    pub fn blocked(&self) -> Vec<Blocked> {
+    pub fn blocked(&self) -> Vec<UnavailablePartition> {
         let mut waiting = recovery::waiting_leaders(self);
         if let Some(host) = self.replicas.get() {
             for (log, (since, error)) in &*host.failed_recoveries.borrow() {
@@ -125,12 +125,14 @@ impl Shard {
                 waiting.push((*log, *since, message));
             }
         }
-        let waiting = waiting.into_iter().map(|(log, since, message)| Blocked {
-            log,
-            clients: BlockedClients::All,
-            since,
-            message,
-        });
+        let waiting = waiting
+            .into_iter()
+            .map(|(log, since, message)| UnavailablePartition {
+                log,
+                clients: BlockedClients::All,
+                since,
+                message,
+            });
         waiting
             .chain(self.services.iter().flat_map(|it| it.blocked()))
             .collect()
@@ -149,13 +151,13 @@ impl Shard {
     #[boxed]
     pub async fn held_back(&self) -> Vec<(LogId, BlockingTransaction)> {
         let max_timeout = self.config().transaction_max_timeout.0;
-        let (mut all, mut pace) = (Vec::new(), self.pace());
+        let (mut transactions, mut pace) = (Vec::new(), self.pace());
         for partition in self.partitions.all_open() {
-            let held_back = partition.held_back(max_timeout).await;
-            all.extend(held_back.map(|held_back| (partition.id().parent(), held_back)));
+            let blocking = partition.held_back(max_timeout).await;
+            transactions.extend(blocking.map(|blocking| (partition.id().parent(), blocking)));
             pace.step().await;
         }
-        all
+        transactions
     }
 
     /// Returns a description of an open log's fault, if it has one.
@@ -168,13 +170,13 @@ impl Shard {
     pub fn offline(&self) -> Vec<(LogId, Rejection, Timestamp)> {
         let now = clock::timestamp();
         let failed = self.partitions.all_failed().into_iter();
-        let when = |since: Instant| {
+        let to_timestamp = |since: Instant| {
             let age =
                 i64::try_from(millrace_runtime::elapsed(since).as_millis()).unwrap_or(i64::MAX);
             Timestamp(now.0.saturating_sub(age))
         };
         failed
-            .map(|(log, rejection, since)| (log, rejection, when(since)))
+            .map(|(log, rejection, since)| (log, rejection, to_timestamp(since)))
             .collect()
     }
 
@@ -210,7 +212,7 @@ impl Shard {
         metrics.reach(Counter::JournalWrites, sum(|it| it.writes));
         metrics.reach(Counter::JournalRuns, sum(|it| it.runs));
         metrics.reach(Counter::JournalWriteBytes, sum(|it| it.written_bytes));
-        metrics.reach(Counter::JournalCarriedBytes, sum(|it| it.carried_bytes));
+        metrics.reach(Counter::JournalCarriedBytes, sum(|it| it.relocated_bytes));
         metrics.set(Gauge::JournalHeldBytes, sum(|it| it.held_bytes));
         let logs = directories().map(|it| it.storage().journal_logs().len() as u64);
         metrics.set(Gauge::JournalHeldLogs, logs.sum());

@@ -34,11 +34,11 @@ const OPEN_ATTEMPTS: u32 = 3;
 
 /// Attempts to open the initial stream that may time out while other partitions fill their windows
 /// over a slow connection.
-const CROWDED_ATTEMPTS: u32 = 10;
+const CONGESTED_ATTEMPTS: u32 = 10;
 
 /// A broker in a cluster that sends nothing for this long may have failed, because a keep-alive was
 /// sent in the meantime.
-const SILENCE: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
+const SILENCE_TIMEOUT: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 
 /// A message from a fetcher to the consumer.
 #[derive(Debug)]
@@ -56,16 +56,16 @@ pub(crate) struct BufferedFrame {
     pub(crate) bytes: Bytes,
     /// Whether the stream ended with `CORRUPT_MESSAGE` just before this frame. If so, an empty
     /// frame marks lost records.
-    pub(crate) is_behind_damage: bool,
+    pub(crate) follows_corruption: bool,
     /// The frame's buffer permits, released on drop.
-    pub(crate) room: BufferPermits,
+    pub(crate) permits: BufferPermits,
 }
 
 /// The permits that a frame holds until its records have been returned to the application.
 #[derive(Debug)]
 pub(crate) struct BufferPermits {
     _bytes: OwnedSemaphorePermit,
-    _turn: OwnedSemaphorePermit,
+    _frame: OwnedSemaphorePermit,
 }
 
 /// The retry policy for opening the initial stream.
@@ -75,7 +75,7 @@ pub(crate) enum Opening {
     Once,
     /// Retry until the stream opens or the partition is revoked. Used by group members, because the
     /// coordinator revokes deleted partitions.
-    Patient,
+    Retry,
 }
 
 /// The task that reads one partition and sends its frames to the consumer.
@@ -91,7 +91,7 @@ pub(crate) struct Fetcher {
     pub(crate) bytes: Arc<Semaphore>,
     pub(crate) buffer_bytes: usize,
     /// Limits the number of buffered frames of this partition.
-    pub(crate) turns: Arc<Semaphore>,
+    pub(crate) frame_permits: Arc<Semaphore>,
     /// The consumer's rack.
     pub(crate) rack: Option<Arc<str>>,
 }
@@ -125,7 +125,7 @@ impl Fetcher {
             attempt = attempt.saturating_add(1);
             let link = self.client.link(self.log);
             let opening = open_consume(&link, self.log, from, self.client.isolation_level());
-            let error = match race(opening, self.client.led_elsewhere(self.log, &link)).await {
+            let error = match race(opening, self.client.leader_changed(self.log, &link)).await {
                 Either::Left(Ok((mut frames, opened))) => {
                     if position.is_none() {
                         self.notify(Item::Opened(opened));
@@ -153,11 +153,11 @@ impl Fetcher {
                 _ => 0,
             };
             if storage_errors > STORAGE_ATTEMPTS {
-                return self.fail(self.explained(error).await);
+                return self.fail(self.with_reason(error).await);
             }
-            match self.after(&error, position, attempt, &retries) {
-                After::Again => {}
-                After::Elsewhere(spec) => from = spec,
+            match self.recovery_action(&error, position, attempt, &retries) {
+                After::Retry => {}
+                After::Reset(spec) => from = spec,
                 After::Fail => return self.fail(error),
             }
             tracing::debug!(log = %self.log, %error, "reopening the consume stream");
@@ -179,8 +179,8 @@ impl Fetcher {
         is_behind_damage: &mut bool,
     ) -> ClientError {
         loop {
-            let one = self.forward_one(link, frames, position, source, is_behind_damage);
-            match one.await {
+            let forward = self.forward_one(link, frames, position, source, is_behind_damage);
+            match forward.await {
                 Ok(true) => {}
                 Ok(false) => return frames.ended(),
                 Err(error) => return error,
@@ -196,11 +196,11 @@ impl Fetcher {
         frames: &mut FrameReceiver,
         source: Source,
     ) -> Result<Option<FrameHeader>, ClientError> {
-        let mut seen = frames.datagrams();
+        let mut last_datagrams = frames.datagrams();
         loop {
             let silent = async {
-                match self.client.has_others() {
-                    true => self.client.shared().runtime.sleep(SILENCE).await,
+                match self.client.has_other_brokers() {
+                    true => self.client.shared().runtime.sleep(SILENCE_TIMEOUT).await,
                     false => pending().await,
                 }
             };
@@ -208,8 +208,8 @@ impl Fetcher {
                 return header;
             }
             let now = frames.datagrams();
-            if now != seen {
-                seen = now;
+            if now != last_datagrams {
+                last_datagrams = now;
                 continue;
             }
             if source == Source::Nearby {
@@ -234,8 +234,8 @@ impl Fetcher {
         source: Source,
         is_behind_damage: &mut bool,
     ) -> Result<bool, ClientError> {
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let turn = turn.map_err(|_| ClientError::Closed)?;
+        let frame_permit = Arc::clone(&self.frame_permits).acquire_owned().await;
+        let frame_permit = frame_permit.map_err(|_| ClientError::Closed)?;
         let Some(header) = self.next_header(link, frames, source).await? else {
             return Ok(false);
         };
@@ -249,20 +249,20 @@ impl Fetcher {
         let next = header.next_offset();
         if next > *position {
             *position = next;
-            let room = BufferPermits {
+            let permits = BufferPermits {
                 _bytes: bytes,
-                _turn: turn,
+                _frame: frame_permit,
             };
             self.notify(Item::Frame(BufferedFrame {
                 bytes: frame.into_bytes(),
-                is_behind_damage: std::mem::take(is_behind_damage),
-                room,
+                follows_corruption: std::mem::take(is_behind_damage),
+                permits,
             }));
         }
         Ok(true)
     }
 
-    fn after(
+    fn recovery_action(
         &self,
         error: &ClientError,
         position: Option<Offset>,
@@ -272,32 +272,32 @@ impl Fetcher {
         match (error.code(), self.reset) {
             (ErrorCode::OffsetOutOfRange, OffsetReset::Earliest) => {
                 tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the earliest offset");
-                After::Elsewhere(OffsetSpec::Earliest)
+                After::Reset(OffsetSpec::Earliest)
             }
             (ErrorCode::OffsetOutOfRange, OffsetReset::Latest) => {
                 tracing::warn!(log = %self.log, ?position, "offset out of range, resetting to the latest offset");
-                After::Elsewhere(OffsetSpec::Latest)
+                After::Reset(OffsetSpec::Latest)
             }
             // An error during the initial open is reported; an established consumer retries.
-            _ if position.is_some() && error.is_retriable() && !error.is_gone() => After::Again,
-            _ if self.opening == Opening::Patient && error.is_retriable() => After::Again,
+            _ if position.is_some() && error.is_retriable() && !error.is_gone() => After::Retry,
+            _ if self.opening == Opening::Retry && error.is_retriable() => After::Retry,
             _ if attempt < OPEN_ATTEMPTS && matches!(error, ClientError::Disconnected { .. }) => {
-                After::Again
+                After::Retry
             }
-            _ if retries.allow(error) => After::Again,
-            _ if attempt < CROWDED_ATTEMPTS && self.is_behind_records(error) => After::Again,
+            _ if retries.should_retry(error) => After::Retry,
+            _ if attempt < CONGESTED_ATTEMPTS && self.is_delayed_by_records(error) => After::Retry,
             _ => After::Fail,
         }
     }
 
     /// Returns whether the response may have been delayed by the records of other partitions.
-    fn is_behind_records(&self, error: &ClientError) -> bool {
+    fn is_delayed_by_records(&self, error: &ClientError) -> bool {
         matches!(error, ClientError::TimedOut { .. })
             && self.bytes.available_permits() < self.buffer_bytes
     }
 
     /// Adds the broker's explanation to the error, if there is one.
-    async fn explained(&self, error: ClientError) -> ClientError {
+    async fn with_reason(&self, error: ClientError) -> ClientError {
         let ClientError::Broker { code, .. } = error else {
             return error;
         };
@@ -311,7 +311,7 @@ impl Fetcher {
     }
 
     fn fail(&self, error: ClientError) {
-        self.notify(Item::Failed(self.client.named(self.log, error)));
+        self.notify(Item::Failed(self.client.with_topic_name(self.log, error)));
     }
 
     pub(super) fn notify(&self, item: Item) {
@@ -322,7 +322,7 @@ impl Fetcher {
 
 /// The action to take after a stream has ended.
 enum After {
-    Again,
-    Elsewhere(OffsetSpec),
+    Retry,
+    Reset(OffsetSpec),
     Fail,
 }

@@ -96,11 +96,11 @@ impl ConsumerOptions {
     }
 
     fn start_of(&self, partition: PartitionId) -> OffsetSpec {
-        let own = self
+        let partition_start = self
             .from_by_partition
             .iter()
-            .find(|(of, _)| *of == partition);
-        own.map_or(self.from, |(_, from)| *from)
+            .find(|(id, _)| *id == partition);
+        partition_start.map_or(self.from, |(_, from)| *from)
     }
 }
 
@@ -115,7 +115,7 @@ pub struct Consumer {
     client: Client,
     topic: Topic,
     partitions: Vec<Partition>,
-    reading: Reading,
+    fetch_state: FetchState,
     /// Items from the fetchers, tagged with the task number.
     items: flume::Receiver<(usize, Item)>,
     /// Frames received but not needed yet. Bounded, because each frame holds its buffer permits.
@@ -133,7 +133,7 @@ impl std::panic::RefUnwindSafe for Consumer {}
 
 /// State shared with the fetchers.
 #[derive(Debug)]
-struct Reading {
+struct FetchState {
     reset: OffsetReset,
     rack: Option<Arc<str>>,
     items: flume::Sender<(usize, Item)>,
@@ -164,13 +164,13 @@ struct Current {
     partition: usize,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
-    _room: BufferPermits,
+    _permits: BufferPermits,
 }
 
 /// Selects the partitions to read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Until {
-    Ever,
+    Forever,
     /// Only partitions that have not reached the end offset recorded when they were opened.
     End,
 }
@@ -188,9 +188,9 @@ impl Consumer {
             });
         }
         let topic = client.topic(&options.topic).await?;
-        let partitions = chosen(&topic, &options)?;
+        let partitions = selected_partitions(&topic, &options)?;
         let (sender, items) = flume::unbounded();
-        let reading = Reading {
+        let fetch_state = FetchState {
             reset: options.offset_reset,
             rack: options.rack.as_deref().map(Arc::from),
             items: sender,
@@ -204,7 +204,7 @@ impl Consumer {
                 .map(|(number, &partition)| Partition::new(&topic, partition, number))
                 .collect(),
             topic,
-            reading,
+            fetch_state,
             items,
             parked: VecDeque::new(),
             current: None,
@@ -218,7 +218,7 @@ impl Consumer {
         }
         while consumer.partitions.iter().any(|partition| !partition.open) {
             let (number, item) = consumer.receive().await?;
-            consumer.keep(number, item)?;
+            consumer.park(number, item)?;
         }
         Ok(consumer)
     }
@@ -235,7 +235,7 @@ impl Consumer {
             if let Some(record) = self.next_of_current() {
                 return Ok(record);
             }
-            self.load(Until::Ever).await?;
+            self.load(Until::Forever).await?;
         }
     }
 
@@ -313,7 +313,7 @@ impl Consumer {
     #[must_use]
     pub fn position(&self, partition: PartitionId) -> Option<Offset> {
         self.positions()
-            .find(|(of, _)| *of == partition)
+            .find(|(id, _)| *id == partition)
             .map(|(_, position)| position)
     }
 
@@ -331,20 +331,20 @@ impl Consumer {
             client: self.client.clone(),
             log: partition.log,
             index: partition.number,
-            reset: self.reading.reset,
+            reset: self.fetch_state.reset,
             opening: Opening::Once,
-            items: self.reading.items.clone(),
-            bytes: Arc::clone(&self.reading.bytes),
-            buffer_bytes: self.reading.buffer_bytes,
-            turns: Arc::new(Semaphore::new(FRAMES_PER_PARTITION)),
-            rack: self.reading.rack.clone(),
+            items: self.fetch_state.items.clone(),
+            bytes: Arc::clone(&self.fetch_state.bytes),
+            buffer_bytes: self.fetch_state.buffer_bytes,
+            frame_permits: Arc::new(Semaphore::new(FRAMES_PER_PARTITION)),
+            rack: self.fetch_state.rack.clone(),
         };
         let runtime = &self.client.shared().runtime;
         runtime.spawn(fetcher.run(from, Arc::clone(&partition.stop)));
     }
 
     /// Handles an item, but parks a frame for later instead of decoding it.
-    fn keep(&mut self, number: usize, item: Item) -> Result<(), ClientError> {
+    fn park(&mut self, number: usize, item: Item) -> Result<(), ClientError> {
         match (item, self.index_of(number)) {
             (Item::Frame(fetched), Some(index)) => {
                 self.parked.push_back((index, fetched));
@@ -387,19 +387,19 @@ impl Consumer {
     /// Makes the next frame of a selected partition the current frame.
     async fn load(&mut self, until: Until) -> Result<(), ClientError> {
         self.report_failure()?;
-        let wanted = |partition: &Partition| until == Until::Ever || !partition.is_at_end();
+        let is_selected = |partition: &Partition| until == Until::Forever || !partition.is_at_end();
         let at = self
             .parked
             .iter()
-            .position(|(index, _)| wanted(&self.partitions[*index]));
+            .position(|(index, _)| is_selected(&self.partitions[*index]));
         if let Some((index, fetched)) = at.and_then(|at| self.parked.remove(at)) {
             return self.decode(index, fetched);
         }
         let (number, item) = self.receive().await?;
-        let is_wanted = |index: usize| wanted(&self.partitions[index]);
-        match self.index_of(number).is_some_and(is_wanted) {
+        let is_index_selected = |index: usize| is_selected(&self.partitions[index]);
+        match self.index_of(number).is_some_and(is_index_selected) {
             true => self.handle(number, item),
-            false => self.keep(number, item),
+            false => self.park(number, item),
         }
     }
 
@@ -448,17 +448,17 @@ impl Consumer {
         );
         partition.failed = decoded.is_err();
         let (records, next) = decoded?;
-        if fetched.is_behind_damage && records.is_empty() {
+        if fetched.follows_corruption && records.is_empty() {
             let from = std::mem::replace(&mut partition.position, next);
             let lost = record::lost(&self.topic.name, partition.log.partition, from, next);
             return lost.map_or(Ok(()), Err);
         }
-        let (records, _room) = (records.into_iter(), fetched.room);
+        let (records, _permits) = (records.into_iter(), fetched.permits);
         self.current = Some(Current {
             partition: index,
             records,
             next,
-            _room,
+            _permits,
         });
         Ok(())
     }
@@ -495,7 +495,10 @@ impl Partition {
     }
 }
 
-fn chosen(topic: &Topic, options: &ConsumerOptions) -> Result<Vec<PartitionId>, ClientError> {
+fn selected_partitions(
+    topic: &Topic,
+    options: &ConsumerOptions,
+) -> Result<Vec<PartitionId>, ClientError> {
     let mut chosen = match &options.partitions {
         None => (0..topic.partitions()).map(PartitionId).collect(),
         Some(partitions) => partitions.clone(),

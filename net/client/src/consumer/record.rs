@@ -69,24 +69,24 @@ pub(crate) fn decode_batch(
     log: LogId,
     bytes: &Bytes,
     batch: &RecordBatch<'_>,
-    is_wanted: impl Fn(Offset) -> bool,
+    filter: impl Fn(Offset) -> bool,
     scratch: &mut Decompressor,
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, BatchError> {
-    let mut wanted = Vec::new();
+    let mut selected = Vec::new();
     for record in batch.records(scratch, limit)? {
         let record = record?;
-        if is_wanted(record.offset) {
-            wanted.push(record);
+        if filter(record.offset) {
+            selected.push(record);
         }
     }
     let records = match batch.compression() {
-        Compression::None => wanted
+        Compression::None => selected
             .iter()
             .map(|record| owned(log, record, |part| bytes.slice_ref(part)))
             .collect(),
         // The scratch buffer is reused for the next batch, so copy the records out.
-        _ => copied_records(log, &wanted),
+        _ => copied_records(log, &selected),
     };
     Ok(records)
 }
@@ -201,8 +201,8 @@ mod tests {
     fn decompression_bombs_and_bit_flips_are_errors() {
         let (log, mut scratch) = (LogId::default(), Decompressor::new());
         let zstd = frame(Compression::Zstd);
-        let bomb = decode(log, &zstd, Offset(0), &mut scratch, 10).unwrap_err();
-        assert!(matches!(bomb, ClientError::Damaged { .. }), "{bomb}");
+        let error = decode(log, &zstd, Offset(0), &mut scratch, 10).unwrap_err();
+        assert!(matches!(error, ClientError::Damaged { .. }), "{error}");
         let mut flipped = zstd.to_vec();
         flipped[100] ^= 1;
         let flipped = decode(log, &flipped.into(), Offset(0), &mut scratch, 1 << 20).unwrap_err();

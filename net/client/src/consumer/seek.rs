@@ -79,9 +79,9 @@ impl Consumer {
         self.spawn_fetcher(index, from);
         let number = self.partitions[index].number;
         while !self.partitions[index].open {
-            let (of, item) = self.receive().await?;
-            match self.keep(of, item) {
-                Err(error) if of == number => return Err(error),
+            let (source_index, item) = self.receive().await?;
+            match self.park(source_index, item) {
+                Err(error) if source_index == number => return Err(error),
                 // Another partition failed. Report that when records are next requested.
                 Err(error) => self.failures.push_back(error),
                 Ok(()) => {}
@@ -97,7 +97,8 @@ impl Consumer {
         partition.stop.close();
         partition.stop = Arc::new(Semaphore::new(0));
         partition.number += partitions;
-        self.parked.retain(|(of, _)| *of != index);
+        self.parked
+            .retain(|(parked_index, _)| *parked_index != index);
         if self
             .current
             .as_ref()
@@ -109,7 +110,7 @@ impl Consumer {
 
     fn index_by_id(&self, partition: PartitionId) -> Result<usize, ClientError> {
         let mut partitions = self.partitions.iter();
-        let index = partitions.position(|one| one.log.partition == partition);
+        let index = partitions.position(|state| state.log.partition == partition);
         index.ok_or_else(|| {
             ClientError::rejected(
                 ErrorCode::UnknownTopicOrPartition,

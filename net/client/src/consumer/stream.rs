@@ -17,7 +17,7 @@ impl Consumer {
     pub fn stream(&mut self) -> RecordStream<'_, ConsumerRecord> {
         Box::pin(stream::unfold(self, |consumer| async move {
             let next = consumer.next().await;
-            (!is_over(&next)).then_some((next, consumer))
+            (!is_terminal(&next)).then_some((next, consumer))
         }))
     }
 
@@ -27,13 +27,13 @@ impl Consumer {
     pub fn into_stream(self) -> RecordStream<'static, ConsumerRecord> {
         Box::pin(stream::unfold(self, |mut consumer| async move {
             let next = consumer.next().await;
-            (!is_over(&next)).then_some((next, consumer))
+            (!is_terminal(&next)).then_some((next, consumer))
         }))
     }
 }
 
 /// Returns whether this result ends the stream.
-fn is_over<R>(next: &Result<R, ClientError>) -> bool {
+fn is_terminal<R>(next: &Result<R, ClientError>) -> bool {
     matches!(next, Err(ClientError::Closed))
 }
 
@@ -43,7 +43,7 @@ impl GroupConsumer {
     pub fn stream(&mut self) -> RecordStream<'_, GroupRecord> {
         Box::pin(stream::unfold(self, |consumer| async move {
             let next = consumer.next().await;
-            (!is_over(&next)).then_some((next, consumer))
+            (!is_terminal(&next)).then_some((next, consumer))
         }))
     }
 }

@@ -23,9 +23,9 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
-        let mut all = self.list_on_all(groups_of).await?;
-        all.sort_unstable_by(|a: &ListedGroup, b| a.group.cmp(&b.group));
-        Ok(all)
+        let mut groups = self.list_on_all(groups_of).await?;
+        groups.sort_unstable_by(|a: &ListedGroup, b| a.group.cmp(&b.group));
+        Ok(groups)
     }
 
     /// Describes a group and its members.
@@ -110,9 +110,9 @@ impl Client {
 
 /// Lists the groups of one broker, page by page.
 async fn groups_of(link: Arc<Link>) -> Result<Vec<ListedGroup>, ClientError> {
-    let mut all: Vec<ListedGroup> = Vec::new();
+    let mut merged: Vec<ListedGroup> = Vec::new();
     loop {
-        let after = all
+        let after = merged
             .last()
             .map_or_else(String::new, |last| last.group.clone());
         let request = Request::Group(Box::new(GroupRequest::ListAfter { after }));
@@ -120,9 +120,9 @@ async fn groups_of(link: Arc<Link>) -> Result<Vec<ListedGroup>, ClientError> {
             GroupResponse::ListedPart { groups, is_last } => {
                 // Stop on an empty page, which would otherwise be requested forever.
                 let is_last = is_last || groups.is_empty();
-                all.extend(groups);
+                merged.extend(groups);
                 if is_last {
-                    return Ok(all);
+                    return Ok(merged);
                 }
             }
             other => return Err(unexpected(&other)),
@@ -150,7 +150,7 @@ pub(super) async fn commit_offsets(
     commit: GroupCommit,
 ) -> Result<Vec<ErrorCode>, ClientError> {
     let count = commit.offsets.len();
-    commit_so(client, GroupRequest::Commit(commit), count).await
+    send_commit(client, GroupRequest::Commit(commit), count).await
 }
 
 /// Commits offsets that take effect when the writer's transaction commits.
@@ -166,10 +166,10 @@ pub(super) async fn commit_offsets_in(
         commit,
     };
     let request = GroupRequest::CommitInTransaction(Box::new(commit));
-    commit_so(client, request, count).await
+    send_commit(client, request, count).await
 }
 
-async fn commit_so(
+async fn send_commit(
     client: &Client,
     request: GroupRequest,
     count: usize,
@@ -205,18 +205,18 @@ pub(crate) async fn call_coordinator(
         true => &client.with_retry_timeout(HEARTBEAT_RETRY_TIMEOUT),
         false => client,
     };
-    let retries = client.retries(match control::repeatable(request) {
+    let retries = client.retries(match control::is_idempotent(request) {
         true => RetryOn::Failover,
         false => RetryOn::NotCoordinator,
     });
-    let once = client.without_retries();
+    let no_retry_client = client.without_retries();
     loop {
-        match call_once(&once, group, request).await {
-            Err(error) if retries.allow(&error) => {}
-            responded => return responded,
+        match call_once(&no_retry_client, group, request).await {
+            Err(error) if retries.should_retry(&error) => {}
+            result => return result,
         }
         // Treat a failed lookup as an unchanged coordinator.
-        let _ = once.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
+        let _ = no_retry_client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await;
         retries.pause().await;
     }
 }
@@ -230,12 +230,12 @@ async fn call_once(
     group: &str,
     request: &Request,
 ) -> Result<Response, ClientError> {
-    let known = |client: &Client| client.shared().directory().coordinator(group);
-    if known(client).is_none() {
+    let cached_coordinator = |client: &Client| client.shared().directory().coordinator(group);
+    if cached_coordinator(client).is_none() {
         client.metadata(Some(&[GROUP_OFFSETS_TOPIC])).await?;
     }
     // The broker that receives the first group request creates the offsets topic.
-    let Some(log) = known(client) else {
+    let Some(log) = cached_coordinator(client) else {
         return client.request(request).await;
     };
     let link = client.link(log);
@@ -250,7 +250,7 @@ async fn call_once(
         }
     }
     match race(control::request(&link, request), moved()).await {
-        Either::Left(responded) => responded,
+        Either::Left(result) => result,
         Either::Right(()) => Err(link.remote().disconnected(message)),
     }
 }

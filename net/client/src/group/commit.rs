@@ -105,7 +105,7 @@ impl Committer {
 
 /// Commits a group's offsets in a transaction without being a member. After a failure the
 /// transaction can only be aborted.
-pub(crate) async fn commit_from_outside(
+pub(crate) async fn commit_as_non_member(
     client: &Client,
     group: &str,
     offsets: Vec<CommitOffset>,

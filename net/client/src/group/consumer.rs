@@ -50,7 +50,7 @@ pub struct GroupConsumer {
     /// Reset when partitions are lost and before an explicit commit, which they must not overwrite.
     requests: Requests,
     joined: bool,
-    over: bool,
+    is_closed: bool,
     commit_at: Instant,
 }
 
@@ -130,7 +130,7 @@ impl GroupConsumer {
             steps: VecDeque::new(),
             requests: Requests::default(),
             joined: false,
-            over: false,
+            is_closed: false,
         };
         let after = shared.options.request_timeout;
         let joined = shared.runtime.timeout(after, consumer.join()).await;
@@ -158,7 +158,7 @@ impl GroupConsumer {
     /// connections and from fencing without an error.
     pub async fn next(&mut self) -> Result<GroupRecord, ClientError> {
         loop {
-            if let Some(record) = self.next_until(Until::Ever).await? {
+            if let Some(record) = self.next_until(Until::Forever).await? {
                 return Ok(record);
             }
         }
@@ -217,8 +217,8 @@ impl GroupConsumer {
     ) -> Result<(), ClientError> {
         let _call = self.begin_call();
         self.requests = Requests::default();
-        let wanted = to_commit(offsets);
-        self.committer.commit(&wanted, CommitRetries::Long).await?;
+        let commits = to_commit(offsets);
+        self.committer.commit(&commits, CommitRetries::Long).await?;
         let offsets: Vec<_> = offsets
             .iter()
             .map(|(partition, offset)| (partition.log, *offset))
@@ -279,15 +279,15 @@ impl GroupConsumer {
     /// The error of the commit. The member leaves the group regardless.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.reader.mark_processed();
-        let all: Vec<_> = self.assignment().cloned().collect();
-        self.reader.stop(&all);
+        let partitions: Vec<_> = self.assignment().cloned().collect();
+        self.reader.stop(&partitions);
         let committed = match self.options.commit {
-            CommitMode::Every(_) if !self.over => self.commit_processed().await,
+            CommitMode::Every(_) if !self.is_closed => self.commit_processed().await,
             _ => Ok(()),
         };
         // If the driver has ended, the member has already left.
         let _ = self.commands.send(Command::Leave);
-        let left = async {
+        let wait_for_leave = async {
             while let Ok(event) = self.events.recv_async().await {
                 if matches!(event, Event::Left | Event::Failed(_)) {
                     return;
@@ -295,7 +295,7 @@ impl GroupConsumer {
             }
         };
         let runtime = self.client.shared().runtime.clone();
-        runtime.timeout(LEAVE_TIMEOUT, left).await;
+        runtime.timeout(LEAVE_TIMEOUT, wait_for_leave).await;
         committed
     }
 
@@ -303,7 +303,7 @@ impl GroupConsumer {
         let _call = self.begin_call();
         self.reader.mark_processed();
         loop {
-            self.take_events()?;
+            self.drain_events()?;
             if !self.steps.is_empty() {
                 self.execute().await?;
                 continue;
@@ -325,7 +325,7 @@ impl GroupConsumer {
 
     /// Waits for a frame, an event or the next commit time.
     async fn wait(&mut self, until: Until) -> Result<(), ClientError> {
-        if self.over {
+        if self.is_closed {
             return Err(ClientError::Closed);
         }
         let runtime = self.client.shared().runtime.clone();
@@ -358,7 +358,7 @@ impl GroupConsumer {
         }
     }
 
-    fn take_events(&mut self) -> Result<(), ClientError> {
+    fn drain_events(&mut self) -> Result<(), ClientError> {
         while let Ok(event) = self.events.try_recv() {
             self.take(event)?;
         }
@@ -372,19 +372,19 @@ impl GroupConsumer {
                 partitions,
                 offsets: None,
             }),
-            Event::Lose(partitions) => self.lose(&partitions),
+            Event::Lose(partitions) => self.on_partitions_lost(&partitions),
             Event::Joined => self.joined = true,
             Event::Failed(error) => {
-                self.over = true;
+                self.is_closed = true;
                 return Err(error);
             }
-            Event::Left => self.over = true,
+            Event::Left => self.is_closed = true,
         }
         Ok(())
     }
 
     /// Stops reading lost partitions and discards the pending steps.
-    fn lose(&mut self, partitions: &[GroupPartition]) {
+    fn on_partitions_lost(&mut self, partitions: &[GroupPartition]) {
         self.joined = false;
         self.steps.clear();
         self.requests = Requests::default();
@@ -422,10 +422,10 @@ impl GroupConsumer {
         partitions: Vec<GroupPartition>,
         are_new: bool,
     ) -> Result<(), ClientError> {
-        let wanted = named(&partitions);
+        let topics = group_by_topic(&partitions);
         let runtime = self.client.shared().runtime.clone();
         let (client, group) = (self.client.clone(), self.options.group.clone());
-        let fetch = async move { client.group_offsets(&group, Some(wanted)).await };
+        let fetch = async move { client.group_offsets(&group, Some(topics)).await };
         let offsets = match self.requests.offsets.run(&self.client, fetch).await {
             Ok(offsets) => offsets,
             Err(error) if error.is_retriable() => {
@@ -449,7 +449,7 @@ impl GroupConsumer {
                 continue;
             }
             self.reader
-                .start(partition.clone(), committed.map(|of| of.offset));
+                .start(partition.clone(), committed.map(|entry| entry.offset));
         }
         if let Some(listener) = self.listener()
             && are_new
@@ -487,11 +487,11 @@ impl GroupConsumer {
                 })
             };
             let uncommitted = self.reader.uncommitted();
-            let own: Vec<_> = uncommitted
+            let processed: Vec<_> = uncommitted
                 .filter(|slot| partitions.contains(&slot.partition) && !is_listed(slot))
                 .map(processed_of)
                 .collect();
-            offsets.extend(own);
+            offsets.extend(processed);
         }
         let (committer, has_offsets) = (self.committer.clone(), !offsets.is_empty());
         let commit = async move { committer.commit(&offsets, CommitRetries::Long).await };
@@ -509,14 +509,14 @@ impl GroupConsumer {
 
     /// Notifies the listener and saves the offsets it returns, so that it is called only once.
     fn notify_revoked(&mut self, partitions: &[GroupPartition]) -> Vec<CommitOffset> {
-        let wanted = match self.listener() {
+        let commits = match self.listener() {
             Some(listener) => to_commit(&listener.revoked(partitions)),
             None => Vec::new(),
         };
         if let Some(Step::Release { offsets, .. }) = self.steps.front_mut() {
-            *offsets = Some(wanted.clone());
+            *offsets = Some(commits.clone());
         }
-        wanted
+        commits
     }
 
     fn listener(&mut self) -> Option<&mut Box<dyn RebalanceListener>> {
@@ -598,17 +598,17 @@ fn commit_interval(options: &GroupOptions) -> Duration {
 }
 
 /// Groups partitions by topic name.
-fn named(partitions: &[GroupPartition]) -> Vec<TopicPartitions> {
-    let mut named: Vec<TopicPartitions> = Vec::new();
+fn group_by_topic(partitions: &[GroupPartition]) -> Vec<TopicPartitions> {
+    let mut topics: Vec<TopicPartitions> = Vec::new();
     for partition in partitions {
         let number = partition.log.partition.0;
-        match named.last_mut() {
+        match topics.last_mut() {
             Some(last) if last.topic == *partition.topic => last.partitions.push(number),
-            _ => named.push(TopicPartitions {
+            _ => topics.push(TopicPartitions {
                 topic: partition.topic.to_string(),
                 partitions: vec![number],
             }),
         }
     }
-    named
+    topics
 }

@@ -87,8 +87,8 @@ impl Driver {
     pub(super) async fn run(mut self) {
         let mut effects = Vec::new();
         let mut response: Option<CallResult> = None;
-        let mut gone = false;
-        let mut seen = ActivitySample {
+        let mut is_disconnected = false;
+        let mut sample = ActivitySample {
             calls: 0,
             since: self.now(),
         };
@@ -97,7 +97,7 @@ impl Driver {
             self.membership.handle(self.now(), input, &mut effects);
             let epoch = self.membership.epoch();
             self.epoch
-                .send_if_modified(|known| std::mem::replace(known, epoch) != epoch);
+                .send_if_modified(|current| std::mem::replace(current, epoch) != epoch);
             for effect in effects.drain(..) {
                 let event = match effect {
                     Effect::Heartbeat(heartbeat) => {
@@ -124,40 +124,42 @@ impl Driver {
                 };
                 let _ = self.events.send(event);
             }
-            input = self.next_input(&mut response, &mut gone, &mut seen).await;
+            input = self
+                .next_input(&mut response, &mut is_disconnected, &mut sample)
+                .await;
         }
     }
 
     async fn next_input(
         &self,
         response: &mut Option<CallResult>,
-        gone: &mut bool,
-        seen: &mut ActivitySample,
+        is_disconnected: &mut bool,
+        sample: &mut ActivitySample,
     ) -> Input {
-        let responded = async {
+        let next_response = async {
             match response.as_mut() {
                 Some(response) => response.await,
                 None => pending().await,
             }
         };
-        let is_gone = *gone;
+        let was_disconnected = *is_disconnected;
         let command = async {
-            match is_gone {
+            match was_disconnected {
                 true => pending().await,
                 false => self.commands.recv_async().await,
             }
         };
-        let until = self.wake_at(seen);
+        let until = self.wake_at(sample);
         let time = async {
             match until {
                 Some(at) => self.client.shared().runtime.sleep_until(at).await,
                 None => pending().await,
             }
         };
-        match race(race(responded, command), time).await {
+        match race(race(next_response, command), time).await {
             Either::Left(Either::Left(result)) => {
                 *response = None;
-                Input::Answered(result)
+                Input::Response(result)
             }
             Either::Left(Either::Right(Ok(command))) => match command {
                 Command::Released(partitions) => Input::Released(partitions),
@@ -165,34 +167,34 @@ impl Driver {
                 Command::Leave => Input::Leave,
             },
             Either::Left(Either::Right(Err(_))) => {
-                *gone = true;
+                *is_disconnected = true;
                 Input::Leave
             }
-            Either::Right(()) if self.has_stalled(seen) => Input::Stalled,
+            Either::Right(()) if self.has_stalled(sample) => Input::Stalled,
             Either::Right(()) => Input::Tick,
         }
     }
 
     /// Returns the earlier of the next heartbeat and the next stall check.
-    fn wake_at(&self, seen: &mut ActivitySample) -> Option<Instant> {
+    fn wake_at(&self, sample: &mut ActivitySample) -> Option<Instant> {
         let now = self.now();
         let calls = self.activity.calls.load(Ordering::SeqCst);
-        let away = self.activity.stalled.load(Ordering::SeqCst);
-        if calls != seen.calls || !calls.is_multiple_of(2) || away {
-            *seen = ActivitySample { calls, since: now };
+        let is_stalled = self.activity.stalled.load(Ordering::SeqCst);
+        if calls != sample.calls || !calls.is_multiple_of(2) || is_stalled {
+            *sample = ActivitySample { calls, since: now };
         }
         let due = self.membership.wake_at();
-        let check = (!away).then(|| seen.since + self.processing_timeout);
+        let check = (!is_stalled).then(|| sample.since + self.processing_timeout);
         due.into_iter().chain(check).min()
     }
 
-    fn has_stalled(&self, seen: &ActivitySample) -> bool {
-        if self.now() < seen.since + self.processing_timeout {
+    fn has_stalled(&self, sample: &ActivitySample) -> bool {
+        if self.now() < sample.since + self.processing_timeout {
             return false;
         }
         let is_idle = || {
             let calls = self.activity.calls.load(Ordering::SeqCst);
-            calls == seen.calls && calls.is_multiple_of(2)
+            calls == sample.calls && calls.is_multiple_of(2)
         };
         if !is_idle() {
             return false;

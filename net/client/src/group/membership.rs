@@ -39,7 +39,7 @@ pub(super) enum Input {
     /// The time returned by [`Membership::wake_at`] has been reached.
     Tick,
     /// The heartbeat in flight has completed.
-    Answered(Result<GroupAssignment, ClientError>),
+    Response(Result<GroupAssignment, ClientError>),
     /// The application has released these partitions.
     Released(Vec<LogId>),
     /// The application exceeded the time allowed between calls, so its partitions must be
@@ -76,18 +76,18 @@ enum Phase {
     Joining,
     Member,
     /// The leave heartbeat is due or in flight. The payload is the phase that follows.
-    Leaving(Then),
+    Leaving(AfterLeave),
     /// Left because the application stalled.
-    Away,
-    Over,
+    Stalled,
+    Closed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Then {
-    Away,
+enum AfterLeave {
+    Stalled,
     /// The application stalled but has already resumed, so rejoin.
     Joining,
-    Over,
+    Closed,
 }
 
 /// The membership state of one consumer.
@@ -105,7 +105,7 @@ pub(super) struct Membership {
     target: BTreeMap<LogId, Arc<str>>,
     /// The time of the next heartbeat, unless one is in flight.
     due: Option<Instant>,
-    in_flight: Option<InProgress>,
+    in_flight: Option<InFlight>,
     /// Whether there is a change that the coordinator is waiting for and no heartbeat has carried
     /// yet.
     has_changes: bool,
@@ -113,9 +113,9 @@ pub(super) struct Membership {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InProgress {
-    Stay,
-    Goodbye,
+enum InFlight {
+    Heartbeat,
+    Leave,
 }
 
 impl Membership {
@@ -140,13 +140,13 @@ impl Membership {
     pub(super) fn handle(&mut self, now: Instant, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Tick => {}
-            Input::Answered(response) => self.handle_response(now, response, effects),
-            Input::Released(partitions) => self.released(now, &partitions, effects),
-            Input::Stalled => self.stalled(now, effects),
-            Input::Resumed => self.resumed(now),
+            Input::Response(response) => self.handle_response(now, response, effects),
+            Input::Released(partitions) => self.on_released(now, &partitions, effects),
+            Input::Stalled => self.on_stalled(now, effects),
+            Input::Resumed => self.on_resumed(now),
             Input::Leave => self.leave(now, effects),
         }
-        self.send_what_is_due(now, effects);
+        self.send_due_heartbeat(now, effects);
     }
 
     /// Returns the time of the next [`Input::Tick`].
@@ -165,29 +165,34 @@ impl Membership {
         response: Result<GroupAssignment, ClientError>,
         effects: &mut Vec<Effect>,
     ) {
-        let what = self.in_flight.take();
-        if let (Phase::Leaving(then), Some(InProgress::Goodbye)) = (self.phase, what) {
+        let in_flight = self.in_flight.take();
+        if let (Phase::Leaving(after_leave), Some(InFlight::Leave)) = (self.phase, in_flight) {
             // Ignore errors: if the leave request was lost, the session expires.
-            return self.gone(now, then, effects);
+            return self.finish_leave(now, after_leave, effects);
         }
         if matches!(self.phase, Phase::Leaving(_)) {
             self.due = Some(now);
             return;
         }
         match response {
-            Ok(assignment) => self.assigned(now, assignment, effects),
-            Err(error) => self.rejected(now, error, effects),
+            Ok(assignment) => self.on_assignment(now, assignment, effects),
+            Err(error) => self.on_rejected(now, error, effects),
         }
     }
 
-    fn assigned(&mut self, now: Instant, assignment: GroupAssignment, effects: &mut Vec<Effect>) {
+    fn on_assignment(
+        &mut self,
+        now: Instant,
+        assignment: GroupAssignment,
+        effects: &mut Vec<Effect>,
+    ) {
         self.failures = 0;
         self.epoch = assignment.epoch;
         let interval = Duration::from_millis(assignment.heartbeat_interval_ms.into());
         let mut next = now + interval.max(INTERVAL_MIN);
         if let Some(partitions) = assignment.partitions {
-            let named = self.retarget(partitions);
-            if !named {
+            let has_all_names = self.set_target(partitions);
+            if !has_all_names {
                 // The coordinator knows the topic, but the session's metadata does not have it yet.
                 next = now + RETRY_BACKOFF;
             }
@@ -205,11 +210,11 @@ impl Membership {
     }
 
     /// Replaces the target assignment. Returns false if a topic has no name.
-    fn retarget(&mut self, partitions: Vec<AssignedPartitions>) -> bool {
+    fn set_target(&mut self, partitions: Vec<AssignedPartitions>) -> bool {
         self.target.clear();
-        let mut named = true;
+        let mut has_all_names = true;
         for of_topic in partitions {
-            named &= !of_topic.topic.is_empty();
+            has_all_names &= !of_topic.topic.is_empty();
             if of_topic.topic.is_empty() {
                 continue;
             }
@@ -222,20 +227,20 @@ impl Membership {
                 (log, Arc::clone(&name))
             }));
         }
-        named
+        has_all_names
     }
 
     /// Moves the owned partitions towards the target. A partition that is being released is
     /// restarted, if needed, after the release completes.
     fn reconcile(&mut self, effects: &mut Vec<Effect>) {
-        let unwanted =
+        let should_release =
             |log: &LogId| !self.target.contains_key(log) && !self.releasing.contains(log);
-        let release = listed(self.owned.iter().filter(|(log, _)| unwanted(log)));
+        let release = listed(self.owned.iter().filter(|(log, _)| should_release(log)));
         let missing = |log: &LogId| !self.owned.contains_key(log);
         let start = listed(self.target.iter().filter(|(log, _)| missing(log)));
         self.releasing
             .extend(release.iter().map(|partition| partition.log));
-        self.own(&start);
+        self.add_owned(&start);
         if !release.is_empty() {
             effects.push(Effect::Release(release));
         }
@@ -245,23 +250,23 @@ impl Membership {
         }
     }
 
-    fn own(&mut self, start: &[GroupPartition]) {
+    fn add_owned(&mut self, start: &[GroupPartition]) {
         let owned = start
             .iter()
             .map(|partition| (partition.log, Arc::clone(&partition.topic)));
         self.owned.extend(owned);
     }
 
-    fn released(&mut self, now: Instant, partitions: &[LogId], effects: &mut Vec<Effect>) {
-        let mut any = false;
+    fn on_released(&mut self, now: Instant, partitions: &[LogId], effects: &mut Vec<Effect>) {
+        let mut has_changed = false;
         for log in partitions {
             // Skip partitions that were lost in the meantime.
             if self.releasing.remove(log) {
                 self.owned.remove(log);
-                any = true;
+                has_changed = true;
             }
         }
-        if !any {
+        if !has_changed {
             return;
         }
         self.reconcile(effects);
@@ -269,7 +274,7 @@ impl Membership {
         self.expedite(now);
     }
 
-    fn rejected(&mut self, now: Instant, error: ClientError, effects: &mut Vec<Effect>) {
+    fn on_rejected(&mut self, now: Instant, error: ClientError, effects: &mut Vec<Effect>) {
         let fenced = [ErrorCode::FencedMemberEpoch, ErrorCode::UnknownMemberId];
         if fenced.contains(&error.code()) {
             tracing::warn!(group = %self.template.group, %error, "fenced, joining again");
@@ -286,7 +291,7 @@ impl Membership {
             self.due = Some(now + self.backoff());
         } else {
             self.lose_all(effects);
-            self.phase = Phase::Over;
+            self.phase = Phase::Closed;
             self.due = None;
             effects.push(Effect::Failed(error));
         }
@@ -311,18 +316,18 @@ impl Membership {
         }
     }
 
-    fn stalled(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    fn on_stalled(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if matches!(self.phase, Phase::Joining | Phase::Member) {
             self.lose_all(effects);
-            self.phase = Phase::Leaving(Then::Away);
+            self.phase = Phase::Leaving(AfterLeave::Stalled);
             self.due = Some(now);
         }
     }
 
-    fn resumed(&mut self, now: Instant) {
+    fn on_resumed(&mut self, now: Instant) {
         match self.phase {
-            Phase::Leaving(Then::Away) => self.phase = Phase::Leaving(Then::Joining),
-            Phase::Away => {
+            Phase::Leaving(AfterLeave::Stalled) => self.phase = Phase::Leaving(AfterLeave::Joining),
+            Phase::Stalled => {
                 self.phase = Phase::Joining;
                 self.due = Some(now);
             }
@@ -332,28 +337,28 @@ impl Membership {
 
     fn leave(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         match self.phase {
-            Phase::Over => {}
-            Phase::Away => self.gone(now, Then::Over, effects),
-            Phase::Leaving(_) => self.phase = Phase::Leaving(Then::Over),
+            Phase::Closed => {}
+            Phase::Stalled => self.finish_leave(now, AfterLeave::Closed, effects),
+            Phase::Leaving(_) => self.phase = Phase::Leaving(AfterLeave::Closed),
             // No join was sent, so no leave request is needed.
             Phase::Joining if self.in_flight.is_none() && self.failures == 0 => {
-                self.gone(now, Then::Over, effects);
+                self.finish_leave(now, AfterLeave::Closed, effects);
             }
             Phase::Joining | Phase::Member => {
-                self.phase = Phase::Leaving(Then::Over);
+                self.phase = Phase::Leaving(AfterLeave::Closed);
                 self.due = Some(now);
             }
         }
     }
 
-    fn gone(&mut self, now: Instant, then: Then, effects: &mut Vec<Effect>) {
+    fn finish_leave(&mut self, now: Instant, after_leave: AfterLeave, effects: &mut Vec<Effect>) {
         self.epoch = JOIN_EPOCH;
-        (self.phase, self.due) = match then {
-            Then::Away => (Phase::Away, None),
-            Then::Joining => (Phase::Joining, Some(now)),
-            Then::Over => (Phase::Over, None),
+        (self.phase, self.due) = match after_leave {
+            AfterLeave::Stalled => (Phase::Stalled, None),
+            AfterLeave::Joining => (Phase::Joining, Some(now)),
+            AfterLeave::Closed => (Phase::Closed, None),
         };
-        if then == Then::Over {
+        if after_leave == AfterLeave::Closed {
             effects.push(Effect::Left);
         }
     }
@@ -365,18 +370,18 @@ impl Membership {
         }
     }
 
-    fn send_what_is_due(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    fn send_due_heartbeat(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.in_flight.is_some() || self.due.is_none_or(|due| due > now) {
             return;
         }
-        let (what, epoch) = match (self.phase, &self.template.instance) {
-            (Phase::Away | Phase::Over, _) => return,
-            (Phase::Joining, _) => (InProgress::Stay, JOIN_EPOCH),
-            (Phase::Member, _) => (InProgress::Stay, self.epoch),
-            (Phase::Leaving(_), None) => (InProgress::Goodbye, LEAVE_EPOCH),
-            (Phase::Leaving(_), Some(_)) => (InProgress::Goodbye, LEAVE_FOR_A_WHILE_EPOCH),
+        let (kind, epoch) = match (self.phase, &self.template.instance) {
+            (Phase::Stalled | Phase::Closed, _) => return,
+            (Phase::Joining, _) => (InFlight::Heartbeat, JOIN_EPOCH),
+            (Phase::Member, _) => (InFlight::Heartbeat, self.epoch),
+            (Phase::Leaving(_), None) => (InFlight::Leave, LEAVE_EPOCH),
+            (Phase::Leaving(_), Some(_)) => (InFlight::Leave, LEAVE_FOR_A_WHILE_EPOCH),
         };
-        self.in_flight = Some(what);
+        self.in_flight = Some(kind);
         self.due = None;
         self.has_changes = false;
         let mut heartbeat = self.template.clone();

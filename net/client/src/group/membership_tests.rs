@@ -26,15 +26,15 @@ fn assignment(epoch: i32, partitions: &[u32]) -> Input {
         topic: "orders".into(),
         partitions: partitions.to_vec(),
     };
-    Input::Answered(Ok(GroupAssignment {
+    Input::Response(Ok(GroupAssignment {
         epoch,
         heartbeat_interval_ms: INTERVAL_MS,
         partitions: Some(vec![of_topic]),
     }))
 }
 
-fn as_before(epoch: i32) -> Input {
-    Input::Answered(Ok(GroupAssignment {
+fn unchanged(epoch: i32) -> Input {
+    Input::Response(Ok(GroupAssignment {
         epoch,
         heartbeat_interval_ms: INTERVAL_MS,
         partitions: None,
@@ -42,7 +42,7 @@ fn as_before(epoch: i32) -> Input {
 }
 
 fn error(code: ErrorCode) -> Input {
-    Input::Answered(Err(ClientError::Broker {
+    Input::Response(Err(ClientError::Broker {
         code,
         message: "no".into(),
     }))
@@ -60,7 +60,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn begin(options: &GroupOptions) -> Self {
+    fn start(options: &GroupOptions) -> Self {
         let now = Instant::now();
         Self {
             membership: Membership::new(now, options.heartbeat("m".into())),
@@ -72,7 +72,7 @@ impl Fixture {
     fn handle_input(&mut self, input: Input) -> Vec<String> {
         let mut effects = Vec::new();
         self.membership.handle(self.now, input, &mut effects);
-        effects.iter().map(words).collect()
+        effects.iter().map(format_effect).collect()
     }
 
     /// Advances to the next deadline and returns its time and effects.
@@ -87,15 +87,15 @@ impl Fixture {
 
     /// Returns a member that reads these partitions and has reported them to the coordinator.
     fn reading(options: &GroupOptions, partitions: &[u32]) -> Self {
-        let mut fixture = Self::begin(options);
+        let mut fixture = Self::start(options);
         fixture.handle_input(Input::Tick);
         fixture.handle_input(assignment(1, partitions));
-        fixture.handle_input(as_before(1));
+        fixture.handle_input(unchanged(1));
         fixture
     }
 }
 
-fn words(effect: &Effect) -> String {
+fn format_effect(effect: &Effect) -> String {
     let numbers = |partitions: &[GroupPartition]| {
         let numbers: Vec<_> = partitions
             .iter()
@@ -129,7 +129,7 @@ fn options() -> GroupOptions {
 
 #[test]
 fn a_member_joins_reports_its_partitions_and_heartbeats_at_the_interval() {
-    let mut fixture = Fixture::begin(&options());
+    let mut fixture = Fixture::start(&options());
     assert_eq!(fixture.handle_input(Input::Tick), ["heartbeat 0 owns []"]);
     assert_eq!(fixture.membership.epoch(), None);
     assert_eq!(
@@ -137,7 +137,7 @@ fn a_member_joins_reports_its_partitions_and_heartbeats_at_the_interval() {
         ["start 0 1", "joined", "heartbeat 1 owns [0 1]"]
     );
     assert_eq!(fixture.membership.epoch(), Some(1));
-    assert!(fixture.handle_input(as_before(1)).is_empty());
+    assert!(fixture.handle_input(unchanged(1)).is_empty());
     let interval = u128::from(INTERVAL_MS);
     assert_eq!(
         fixture.wake(),
@@ -165,7 +165,7 @@ fn a_partition_counts_as_owned_until_it_is_released() {
         fixture.handle_input(released(&[1, 2])),
         ["heartbeat 1 owns [0]"]
     );
-    assert!(fixture.handle_input(as_before(2)).is_empty());
+    assert!(fixture.handle_input(unchanged(2)).is_empty());
     assert_eq!(fixture.membership.epoch(), Some(2));
 }
 
@@ -179,7 +179,7 @@ fn partitions_released_during_a_heartbeat_are_reported_by_the_next() {
         fixture.handle_input(released(&[1])).is_empty(),
         "one at a time"
     );
-    assert_eq!(fixture.handle_input(as_before(1)), ["heartbeat 1 owns [0]"]);
+    assert_eq!(fixture.handle_input(unchanged(1)), ["heartbeat 1 owns [0]"]);
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn a_fenced_member_rejoins_without_partitions() {
 
 #[test]
 fn repeated_fencing_backs_off() {
-    let mut fixture = Fixture::begin(&options());
+    let mut fixture = Fixture::start(&options());
     fixture.handle_input(Input::Tick);
     assert!(
         fixture
@@ -266,7 +266,7 @@ fn a_member_recovers_from_a_lost_response() {
     };
     assert!(
         fixture
-            .handle_input(Input::Answered(Err(broken)))
+            .handle_input(Input::Response(Err(broken)))
             .is_empty()
     );
     assert_eq!(fixture.wake().1, ["heartbeat 1 owns [0 1]"]);
@@ -275,7 +275,7 @@ fn a_member_recovers_from_a_lost_response() {
 
 #[test]
 fn a_fatal_error_is_reported_and_ends_the_membership() {
-    let mut fixture = Fixture::begin(&options());
+    let mut fixture = Fixture::start(&options());
     fixture.handle_input(Input::Tick);
     assert_eq!(
         fixture.handle_input(error(ErrorCode::UnsupportedAssignor)),
@@ -287,9 +287,9 @@ fn a_fatal_error_is_reported_and_ends_the_membership() {
 
 #[test]
 fn an_unresolved_topic_name_is_requested_again_soon() {
-    let mut fixture = Fixture::begin(&options());
+    let mut fixture = Fixture::start(&options());
     fixture.handle_input(Input::Tick);
-    let nameless = AssignedPartitions {
+    let unnamed = AssignedPartitions {
         id: TopicId([7; 16]),
         topic: String::new(),
         partitions: vec![0],
@@ -297,10 +297,10 @@ fn an_unresolved_topic_name_is_requested_again_soon() {
     let response = GroupAssignment {
         epoch: 1,
         heartbeat_interval_ms: INTERVAL_MS,
-        partitions: Some(vec![nameless]),
+        partitions: Some(vec![unnamed]),
     };
     assert_eq!(
-        fixture.handle_input(Input::Answered(Ok(response))),
+        fixture.handle_input(Input::Response(Ok(response))),
         ["joined"]
     );
     assert_eq!(fixture.wake(), (100, vec!["heartbeat 1 owns []".into()]));
@@ -314,7 +314,7 @@ fn an_unresolved_topic_name_is_requested_again_soon() {
 fn leaving_waits_for_the_response_in_flight() {
     let mut fixture = Fixture::reading(&options(), &[0]);
     assert_eq!(fixture.handle_input(Input::Leave), ["heartbeat -1 owns []"]);
-    assert_eq!(fixture.handle_input(as_before(-1)), ["left"]);
+    assert_eq!(fixture.handle_input(unchanged(-1)), ["left"]);
 
     let mut fixture = Fixture::reading(&options(), &[0]);
     fixture.wake();
@@ -340,7 +340,7 @@ fn a_stalled_application_releases_its_partitions_and_can_rejoin() {
         fixture.handle_input(Input::Stalled),
         ["lose 0 1", "heartbeat -1 owns []"]
     );
-    assert!(fixture.handle_input(as_before(-1)).is_empty());
+    assert!(fixture.handle_input(unchanged(-1)).is_empty());
     assert_eq!(fixture.membership.wake_at(), None, "away");
     fixture.now += Duration::from_secs(60);
     assert_eq!(
@@ -353,14 +353,14 @@ fn a_stalled_application_releases_its_partitions_and_can_rejoin() {
     );
 
     // The consumer resumes before the response to its leave arrives.
-    fixture.handle_input(as_before(9));
+    fixture.handle_input(unchanged(9));
     fixture.handle_input(Input::Stalled);
     assert!(fixture.handle_input(Input::Resumed).is_empty());
-    assert_eq!(fixture.handle_input(as_before(-1)), ["heartbeat 0 owns []"]);
+    assert_eq!(fixture.handle_input(unchanged(-1)), ["heartbeat 0 owns []"]);
 
     // The consumer never resumes.
     let mut fixture = Fixture::reading(&options(), &[0]);
     fixture.handle_input(Input::Stalled);
-    fixture.handle_input(as_before(-1));
+    fixture.handle_input(unchanged(-1));
     assert_eq!(fixture.handle_input(Input::Leave), ["left"]);
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use millrace_model::{LogId, Offset, PartitionId};
 
 pub(crate) use self::admin::call_coordinator;
-pub(crate) use self::commit::commit_from_outside;
+pub(crate) use self::commit::commit_as_non_member;
 pub use self::consumer::GroupConsumer;
 pub(crate) use self::consumer::member_id;
 pub use self::options::{CommitMode, GroupOptions};

@@ -127,23 +127,23 @@ impl GroupOptions {
     }
 
     pub(super) fn check(&self) -> Result<(), ClientError> {
-        let wrong = |name, reason: &str| {
+        let invalid = |name, reason: &str| {
             Err(ClientError::Options {
                 name,
                 reason: reason.to_owned(),
             })
         };
         if self.group.is_empty() {
-            return wrong("group", "must not be empty");
+            return invalid("group", "must not be empty");
         }
         if self.topics.is_empty() && self.pattern.is_none() {
-            return wrong("topics", "specify a topic or a pattern");
+            return invalid("topics", "specify a topic or a pattern");
         }
         if self.rebalance_timeout.is_zero() {
-            return wrong("rebalance_timeout", "must not be zero");
+            return invalid("rebalance_timeout", "must not be zero");
         }
         if matches!(self.commit, CommitMode::Every(interval) if interval.is_zero()) {
-            return wrong("commit", "the interval must not be zero");
+            return invalid("commit", "the interval must not be zero");
         }
         Ok(())
     }

@@ -69,13 +69,13 @@ struct Current {
     topic: Arc<str>,
     records: vec::IntoIter<ConsumerRecord>,
     next: Offset,
-    _room: BufferPermits,
+    _permits: BufferPermits,
 }
 
 /// Selects the partitions to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Until {
-    Ever,
+    Forever,
     /// Only partitions that have not reached the end offset recorded when they were opened.
     End,
 }
@@ -141,7 +141,8 @@ impl Reader {
         if slot.open {
             slot.stop.close();
         }
-        self.parked.retain(|(of, _)| *of != number);
+        self.parked
+            .retain(|(slot_number, _)| *slot_number != number);
         if self
             .current
             .as_ref()
@@ -168,8 +169,8 @@ impl Reader {
     pub(super) fn number_of(&self, topic: &str, partition: PartitionId) -> Option<usize> {
         let mut slots = self.slots.iter();
         let found = slots.find(|(_, slot)| {
-            let named = &slot.partition;
-            !slot.stopped && *named.topic == *topic && named.log.partition == partition
+            let assigned = &slot.partition;
+            !slot.stopped && *assigned.topic == *topic && assigned.log.partition == partition
         });
         found.map(|(number, _)| *number)
     }
@@ -183,11 +184,11 @@ impl Reader {
             log: partition.log,
             index: number,
             reset: self.reset,
-            opening: Opening::Patient,
+            opening: Opening::Retry,
             items: self.sender.clone(),
             bytes: Arc::clone(&self.bytes),
             buffer_bytes: self.buffer_bytes,
-            turns: Arc::new(Semaphore::new(FRAMES_PER_PARTITION)),
+            frame_permits: Arc::new(Semaphore::new(FRAMES_PER_PARTITION)),
             rack: self.rack.clone(),
         };
         let runtime = &self.client.shared().runtime;
@@ -211,7 +212,10 @@ impl Reader {
     pub(super) fn stop(&mut self, partitions: &[GroupPartition]) {
         let mut stopped = Vec::new();
         for (number, slot) in &mut self.slots {
-            if partitions.iter().any(|one| one.log == slot.partition.log) {
+            if partitions
+                .iter()
+                .any(|partition| partition.log == slot.partition.log)
+            {
                 slot.stopped = true;
                 slot.stop.close();
                 stopped.push(*number);
@@ -229,7 +233,9 @@ impl Reader {
     pub(super) fn remove(&mut self, partitions: &[GroupPartition]) {
         self.stop(partitions);
         self.slots.retain(|_, slot| {
-            let removed = partitions.iter().any(|one| one.log == slot.partition.log);
+            let removed = partitions
+                .iter()
+                .any(|partition| partition.log == slot.partition.log);
             !removed
         });
     }
@@ -295,14 +301,14 @@ impl Reader {
         let at = self
             .parked
             .iter()
-            .position(|(number, _)| self.wants(*number, until));
+            .position(|(number, _)| self.is_selected(*number, until));
         if let Some((number, fetched)) = at.and_then(|at| self.parked.remove(at)) {
             return self.decode(number, fetched);
         }
         let item = self.items.recv_async().await;
         let (number, item) = item.map_err(|_| ClientError::Closed)?;
         match item {
-            Item::Frame(fetched) if self.wants(number, until) => self.decode(number, fetched),
+            Item::Frame(fetched) if self.is_selected(number, until) => self.decode(number, fetched),
             Item::Frame(fetched) => {
                 let is_read = |slot: &Slot| !slot.stopped && !slot.paused;
                 if self.slots.get(&number).is_some_and(is_read) {
@@ -332,12 +338,12 @@ impl Reader {
         }
     }
 
-    fn wants(&self, number: usize, until: Until) -> bool {
+    fn is_selected(&self, number: usize, until: Until) -> bool {
         self.slots.get(&number).is_some_and(|slot| {
             !slot.stopped
                 && !slot.paused
                 && !slot.failed
-                && (until == Until::Ever || !slot.is_at_end())
+                && (until == Until::Forever || !slot.is_at_end())
         })
     }
 
@@ -359,7 +365,7 @@ impl Reader {
             slot.processed = next;
             let GroupPartition { topic, log, .. } = &slot.partition;
             let lost = record::lost(topic, log.partition, from, next);
-            let lost = lost.filter(|_| fetched.is_behind_damage);
+            let lost = lost.filter(|_| fetched.follows_corruption);
             return lost.map_or(Ok(()), Err);
         }
         self.current = Some(Current {
@@ -367,7 +373,7 @@ impl Reader {
             topic: Arc::clone(&slot.partition.topic),
             records: records.into_iter(),
             next,
-            _room: fetched.room,
+            _permits: fetched.permits,
         });
         Ok(())
     }

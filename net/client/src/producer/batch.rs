@@ -24,7 +24,7 @@ pub(super) struct Batch {
     /// The last retriable error from the broker, reported if the delivery times out.
     pub(super) rejection: Option<ErrorCode>,
     /// The number of times the broker reported the batch as corrupt.
-    pub(super) times_damaged: u32,
+    pub(super) corruption_errors: u32,
     pub(super) completion: Completion,
     _reservation: Option<Reservation>,
 }
@@ -44,7 +44,7 @@ impl Batch {
             may_be_stored: false,
             deadline,
             rejection: None,
-            times_damaged: 0,
+            corruption_errors: 0,
             completion: gathering.completion,
             _reservation: gathering.reservation,
         }
@@ -76,10 +76,10 @@ impl Batch {
                 Ok((frame, Some(builder)))
             }
             Content::Frame(frame, stamp) => {
-                if let Some(wanted) = producer
+                if let Some(new_stamp) = producer
                     && *stamp != producer
                 {
-                    *frame = restamped(frame, wanted);
+                    *frame = restamped(frame, new_stamp);
                     *stamp = producer;
                 }
                 Ok((frame.clone(), None))

@@ -36,35 +36,35 @@ impl StorageErrorReason {
         reports: &Reports,
     ) {
         let now = client.shared().runtime.now();
-        let mut known = self.known();
-        if known
+        let mut cached = self.lock();
+        if cached
             .queried_at
             .is_none_or(|requested_at| now - requested_at >= REFRESH_INTERVAL)
         {
-            known.queried_at = Some(now);
+            cached.queried_at = Some(now);
             let (cause, client, log) = (self.clone(), client.clone(), options.log);
             let (name, reports) = (options.name(), reports.clone());
             let runtime = client.shared().runtime.clone();
             runtime.spawn(async move { cause.query(&client, log, &name, &reports).await });
-        } else if let Some(reason) = &known.why {
+        } else if let Some(reason) = &cached.why {
             reports.report(rejected(&options.name(), reason));
         }
     }
 
     /// Returns the cached explanation, if any.
     pub(super) fn cached_reason(&self) -> Option<Arc<str>> {
-        self.known().why.clone()
+        self.lock().why.clone()
     }
 
     async fn query(&self, client: &Client, log: LogId, name: &str, reports: &Reports) {
         let reason = client.reason(log).await;
         let reason: Arc<str> = reason.map_or_else(|| UNKNOWN.into(), Arc::from);
-        self.known().why = Some(Arc::clone(&reason));
+        self.lock().why = Some(Arc::clone(&reason));
         reports.report(rejected(name, &reason));
     }
 
     /// No code can panic while holding this lock.
-    fn known(&self) -> MutexGuard<'_, CachedReason> {
+    fn lock(&self) -> MutexGuard<'_, CachedReason> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

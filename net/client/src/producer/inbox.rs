@@ -56,13 +56,13 @@ pub(super) type Receipt = oneshot::Sender<()>;
 /// The records of one partition that the pump has not taken yet.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    closing: BatchLimits,
+    limits: BatchLimits,
     /// The transaction state, for a transactional producer.
     writer: Option<Arc<TransactionState>>,
     open: Option<OpenBatch>,
     closed: VecDeque<OpenBatch>,
     /// The results of all started batches. Completed ones are removed from the front.
-    undecided: VecDeque<BatchResult>,
+    pending_results: VecDeque<BatchResult>,
     /// Whether the open batch must be sent immediately.
     flush: bool,
     /// Whether the inbox accepts no more records.
@@ -81,13 +81,13 @@ pub(super) struct AppendOutcome {
 }
 
 impl Inbox {
-    pub(super) fn new(closing: BatchLimits, writer: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn new(limits: BatchLimits, writer: Option<Arc<TransactionState>>) -> Self {
         Self {
-            closing,
+            limits,
             writer,
             open: None,
             closed: VecDeque::new(),
-            undecided: VecDeque::new(),
+            pending_results: VecDeque::new(),
             flush: false,
             ended: false,
             receipts: Vec::new(),
@@ -109,7 +109,7 @@ impl Inbox {
         }
         let mut closed = false;
         if let Some(open) = &self.open
-            && open.builder.len() + record.len_bound() > self.closing.batch_bytes
+            && open.builder.len() + record.len_bound() > self.limits.batch_bytes
         {
             self.closed.extend(self.open.take());
             closed = true;
@@ -123,7 +123,7 @@ impl Inbox {
             &mut batch.builder,
             record,
             timestamp,
-            self.closing.max_message_bytes,
+            self.limits.max_message_bytes,
         );
         if let Err(error) = appended {
             // Only a new batch can be too small for a record.
@@ -138,10 +138,10 @@ impl Inbox {
             waker: None,
         };
         match &mut batch.reservation {
-            Some(held) => held.merge(reservation),
+            Some(existing) => existing.merge(reservation),
             None => batch.reservation = Some(reservation),
         }
-        if batch.builder.len() >= self.closing.batch_bytes {
+        if batch.builder.len() >= self.limits.batch_bytes {
             self.closed.push_back(batch);
             closed = true;
         } else {
@@ -155,8 +155,13 @@ impl Inbox {
     }
 
     /// Takes the next batch to send. The open batch is taken if nothing is in flight (`idle`), or
-    /// if its linger time has passed and it could be sent now (`room`).
-    pub(super) fn take(&mut self, now: Instant, idle: bool, room: bool) -> Option<OpenBatch> {
+    /// if its linger time has passed and it could be sent now (`has_capacity`).
+    pub(super) fn take(
+        &mut self,
+        now: Instant,
+        idle: bool,
+        has_capacity: bool,
+    ) -> Option<OpenBatch> {
         if let Some(closed) = self.closed.pop_front() {
             return Some(closed);
         }
@@ -165,18 +170,18 @@ impl Inbox {
         let due = idle
             || self.flush
             || self.ended
-            || (room && waited >= self.closing.linger)
-            || waited >= self.closing.delivery_timeout;
+            || (has_capacity && waited >= self.limits.linger)
+            || waited >= self.limits.delivery_timeout;
         if due { self.open.take() } else { None }
     }
 
     /// Returns the time at which [`Inbox::take`] will close the open batch.
-    pub(super) fn due_at(&self, room: bool) -> Option<Instant> {
+    pub(super) fn due_at(&self, has_capacity: bool) -> Option<Instant> {
         let since = self.open.as_ref()?.since;
-        let wait = if room {
-            self.closing.linger
+        let wait = if has_capacity {
+            self.limits.linger
         } else {
-            self.closing.delivery_timeout
+            self.limits.delivery_timeout
         };
         since.checked_add(wait)
     }
@@ -184,7 +189,7 @@ impl Inbox {
     /// Marks the open batch for sending and returns the results of the pending batches.
     pub(super) fn flush(&mut self) -> Vec<BatchResult> {
         self.flush = self.open.is_some();
-        self.undecided.iter().cloned().collect()
+        self.pending_results.iter().cloned().collect()
     }
 
     /// Returns a channel that closes once the broker has read all current records. Used without
@@ -222,13 +227,13 @@ impl Inbox {
 
     fn start(&mut self, now: Instant) -> OpenBatch {
         self.flush = false;
-        let completion = Completion::of(self.writer.clone());
+        let completion = Completion::for_transaction(self.writer.clone());
         while self
-            .undecided
-            .pop_front_if(|result| result.is_decided())
+            .pending_results
+            .pop_front_if(|result| result.is_complete())
             .is_some()
         {}
-        self.undecided.push_back(completion.batch_result());
+        self.pending_results.push_back(completion.batch_result());
         let mut builder = self.spare.take().unwrap_or_default();
         builder.set_in_transaction(self.writer.is_some());
         OpenBatch {

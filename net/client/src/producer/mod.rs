@@ -30,7 +30,7 @@ pub use self::record::{Delivery, ProducerRecord, RecordMetadata};
 use self::retried_errors::Reports;
 pub use self::retried_errors::Troubles;
 pub(crate) use self::writer::TransactionState;
-use crate::runtime::{race, wait_at_end};
+use crate::runtime::{block_until, race};
 use crate::{Client, ClientError};
 pub use millrace_model::murmur2;
 use millrace_model::partition_of_key;
@@ -102,17 +102,17 @@ impl ProducerOptions {
     }
 
     fn check(&self) -> Result<(), ClientError> {
-        let wrong = |name, reason: &str| {
+        let invalid = |name, reason: &str| {
             Err(ClientError::Options {
                 name,
                 reason: reason.into(),
             })
         };
         if self.max_in_flight == 0 {
-            return wrong("max_in_flight", "must be at least 1");
+            return invalid("max_in_flight", "must be at least 1");
         }
         if self.buffer_bytes == 0 || self.buffer_bytes > Semaphore::MAX_PERMITS {
-            return wrong("buffer_bytes", "must be at least 1 and fit in memory");
+            return invalid("buffer_bytes", "must be at least 1 and fit in memory");
         }
         Ok(())
     }
@@ -199,19 +199,19 @@ impl Producer {
         }
         let bytes = record.len_bound();
         let reservation = self.reserve(bytes).await?;
-        let timestamp = record.timestamp.unwrap_or_else(clock);
+        let timestamp = record.timestamp.unwrap_or_else(now_timestamp);
         let mailbox = self.mailbox(partition);
         let now = self.client.shared().runtime.now();
-        let left = mailbox
+        let outcome = mailbox
             .inbox()
             .leave(now, partition, &record, timestamp, reservation)?;
-        if left.closed {
+        if outcome.closed {
             self.sticky.batch_closed(partition.0);
         }
-        if left.wake {
+        if outcome.wake {
             mailbox.wake();
         }
-        Ok(left.delivery)
+        Ok(outcome.delivery)
     }
 
     /// Calls [`Producer::send`] and waits until the record is stored. Sequential calls cost one
@@ -237,7 +237,7 @@ impl Producer {
             mailbox.wake();
         }
         for result in results {
-            result.decided().await;
+            result.completed().await;
         }
         for receipt in receipts {
             // The sender signals by being dropped.
@@ -249,7 +249,7 @@ impl Producer {
     /// them only after [`ProducerOptions::delivery_timeout`].
     #[must_use]
     pub fn troubles(&self) -> Troubles {
-        self.reports.later()
+        self.reports.subscribe()
     }
 
     /// Calls [`Producer::flush`] and drops the producer.
@@ -310,7 +310,7 @@ impl Producer {
 
     fn mailbox(&self, partition: PartitionId) -> &Arc<Mailbox> {
         self.mailboxes[partition.0 as usize].get_or_init(|| {
-            let inbox = Inbox::new(self.closing(), self.writer.clone());
+            let inbox = Inbox::new(self.batch_limits(), self.writer.clone());
             let mailbox = Arc::new(Mailbox::new(inbox, self.options.acks));
             self.client.shared().outstanding.add(&mailbox);
             let pump = Pump::new(
@@ -337,7 +337,7 @@ impl Producer {
         })
     }
 
-    fn closing(&self) -> BatchLimits {
+    fn batch_limits(&self) -> BatchLimits {
         let max_message_bytes = self.topic.max_message_bytes as usize;
         BatchLimits {
             batch_bytes: self.options.batch_bytes.min(max_message_bytes),
@@ -371,12 +371,12 @@ impl Drop for Producer {
         }
         let mailboxes = || self.mailboxes.iter().filter_map(OnceLock::get);
         let is_sent = || mailboxes().all(|mailbox| mailbox.is_gone());
-        wait_at_end(END_TIMEOUT, is_sent);
+        block_until(END_TIMEOUT, is_sent);
     }
 }
 
 /// Returns the current time as a record timestamp.
-fn clock() -> Timestamp {
+fn now_timestamp() -> Timestamp {
     let since = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();

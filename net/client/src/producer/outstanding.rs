@@ -20,7 +20,7 @@ impl Outstanding {
     /// Waits for the records of dropped producers and of producers without acknowledgements, and
     /// ends the latter. Other producers are skipped because the application can await their
     /// deliveries.
-    pub(crate) async fn delivered(&self) {
+    pub(crate) async fn wait_for_delivery(&self) {
         let mailboxes: Vec<_> = {
             let mailboxes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             mailboxes.iter().filter_map(Weak::upgrade).collect()
@@ -29,7 +29,7 @@ impl Outstanding {
             mailbox.on_close();
         }
         for mailbox in mailboxes.iter().filter(|mailbox| mailbox.has_ended()) {
-            mailbox.gone().await;
+            mailbox.finished().await;
         }
     }
 }

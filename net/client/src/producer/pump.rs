@@ -23,7 +23,7 @@ use crate::{Client, ClientError};
 
 /// Initial delay before retrying a new leader that does not know yet that it leads, which takes
 /// milliseconds. The delay grows up to [`RETRY_BACKOFF`].
-const LEADER_PAUSE: Duration = Duration::from_millis(5);
+const LEADER_BACKOFF: Duration = Duration::from_millis(5);
 
 /// State shared between the callers of `send` and a partition's task.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Mailbox {
     /// Closed when the task ends.
     running: Semaphore,
     /// Closed to abort the task, even if it has unsent records.
-    wanted: Semaphore,
+    abort_signal: Semaphore,
 }
 
 impl Mailbox {
@@ -45,7 +45,7 @@ impl Mailbox {
             work: Notify::new(),
             acks,
             running: Semaphore::new(0),
-            wanted: Semaphore::new(0),
+            abort_signal: Semaphore::new(0),
         }
     }
 
@@ -66,13 +66,13 @@ impl Mailbox {
     /// Aborts the task, discarding queued and in-flight records.
     pub(super) fn abandon(&self) {
         self.inbox().end();
-        self.wanted.close();
+        self.abort_signal.close();
     }
 
     /// Resolves once `abandon` has been called.
     pub(super) async fn abandoned(&self) {
         // The semaphore never has permits, so this waits until it is closed.
-        let _ = self.wanted.acquire().await;
+        let _ = self.abort_signal.acquire().await;
     }
 
     /// Returns whether the partition's task has ended.
@@ -81,7 +81,7 @@ impl Mailbox {
     }
 
     /// Completes when the partition's task has ended.
-    pub(super) async fn gone(&self) {
+    pub(super) async fn finished(&self) {
         // The semaphore never has permits, so this waits until it is closed.
         let _ = self.running.acquire().await;
     }
@@ -123,7 +123,7 @@ impl Drop for Pump {
 }
 
 /// The reason a stream is no longer driven.
-enum Ended {
+enum StopReason {
     /// The producer has ended and all batches are complete.
     Done,
     /// The stream was finished for a flush. The next batch opens a new one.
@@ -137,7 +137,7 @@ enum Event {
     Written(Result<(), ClientError>),
     Acknowledged(Result<Option<Ack>, ClientError>),
     /// The inbox or a timer needs attention.
-    Look,
+    Wake,
     /// The broker has been silent for [`SILENCE`] with batches in flight.
     Silent,
 }
@@ -172,14 +172,14 @@ impl Pump {
             let link = self.client.link(log);
             let writer = self.options.writer.as_deref().map(TransactionState::id);
             let opening = open_produce(&link, log, self.options.acks, writer.map(|id| &**id));
-            match race(opening, self.client.led_elsewhere(log, &link)).await {
+            match race(opening, self.client.leader_changed(log, &link)).await {
                 Either::Left(Ok((mut sender, mut acks, _))) => {
                     self.last_response_at = self.runtime().now();
                     self.rejections = 0;
                     match self.drive(&link, &mut sender, &mut acks).await {
-                        Ended::Done => return,
-                        Ended::Finished => {}
-                        Ended::Broken(error) => self.broken(&error).await,
+                        StopReason::Done => return,
+                        StopReason::Finished => {}
+                        StopReason::Broken(error) => self.on_stream_error(&error).await,
                     }
                 }
                 Either::Left(Err(error)) => self.not_opened(&error).await,
@@ -209,7 +209,7 @@ impl Pump {
         }
     }
 
-    async fn broken(&mut self, error: &ClientError) {
+    async fn on_stream_error(&mut self, error: &ClientError) {
         tracing::debug!(log = %self.options.log, %error, "the produce stream failed");
         self.outgoing.clear();
         self.queue.stream_broken(self.runtime().now(), error);
@@ -222,7 +222,7 @@ impl Pump {
     /// Handles a failure to open a stream. Fails all batches if the error is not retriable or the
     /// topic is gone.
     async fn not_opened(&mut self, error: &ClientError) {
-        let error = &self.client.named(self.options.log, error.clone());
+        let error = &self.client.with_topic_name(self.options.log, error.clone());
         if !error.is_retriable() || error.is_gone() {
             let now = self.runtime().now();
             self.collect(now);
@@ -236,7 +236,7 @@ impl Pump {
         // The link backs off after a failed connection, but not after a rejected stream.
         let moved = self.client.find_leader(self.options.log).await;
         if moved != Ok(true) && !matches!(error, ClientError::Connect { .. }) {
-            let pause = LEADER_PAUSE.saturating_mul(1 << self.rejections.min(8));
+            let pause = LEADER_BACKOFF.saturating_mul(1 << self.rejections.min(8));
             self.rejections += 1;
             self.runtime().sleep(pause.min(RETRY_BACKOFF)).await;
         }
@@ -247,25 +247,25 @@ impl Pump {
         link: &Arc<Link>,
         sender: &mut FrameSender,
         acks: &mut AckReceiver,
-    ) -> Ended {
+    ) -> StopReason {
         loop {
             let next_check_at = match self.advance().await {
                 Ok(next_check_at) => next_check_at,
-                Err(error) => return Ended::Broken(error),
+                Err(error) => return StopReason::Broken(error),
             };
             if self.queue.is_idle() && self.outgoing.is_empty() {
                 let is_done = self.is_done();
                 if is_done || !self.receipts.is_empty() {
                     self.finish_stream(sender, acks).await;
                     return if is_done {
-                        Ended::Done
+                        StopReason::Done
                     } else {
-                        Ended::Finished
+                        StopReason::Finished
                     };
                 }
             }
-            let handled = match self.event(sender, acks, next_check_at).await {
-                Event::Look => Ok(()),
+            let handled = match self.next_event(sender, acks, next_check_at).await {
+                Event::Wake => Ok(()),
                 Event::Written(Ok(())) if self.outgoing.is_empty() => {
                     self.queue.written();
                     Ok(())
@@ -277,7 +277,7 @@ impl Pump {
                 Event::Acknowledged(Err(error)) => Err(error),
             };
             if let Err(error) = handled {
-                return Ended::Broken(error);
+                return StopReason::Broken(error);
             }
         }
     }
@@ -329,9 +329,9 @@ impl Pump {
                     return Ok(times.min());
                 }
                 Next::Wait(until) => return Ok(times.chain(until).min()),
-                Next::Identify => {
+                Next::InitProducerId => {
                     let (id, epoch) = self.client.without_retries().init_producer_id().await?;
-                    self.queue.identify(id, epoch);
+                    self.queue.set_producer_id(id, epoch);
                 }
             }
         }
@@ -342,10 +342,10 @@ impl Pump {
     fn collect(&mut self, now: Instant) -> Option<Instant> {
         let mut inbox = self.mailbox.inbox();
         loop {
-            let (idle, room) = (self.queue.is_idle(), self.queue.has_room());
-            let Some(batch) = inbox.take(now, idle, room) else {
+            let (idle, has_capacity) = (self.queue.is_idle(), self.queue.has_capacity());
+            let Some(batch) = inbox.take(now, idle, has_capacity) else {
                 self.receipts.append(&mut inbox.take_receipts());
-                return inbox.due_at(room);
+                return inbox.due_at(has_capacity);
             };
             self.sticky.batch_closed(self.options.log.partition.0);
             self.queue.accept(batch);
@@ -407,16 +407,16 @@ impl Pump {
         }
     }
 
-    async fn event(
+    async fn next_event(
         &mut self,
         sender: &mut FrameSender,
         acks: &mut AckReceiver,
         next_check_at: Option<Instant>,
     ) -> Event {
         let timer = next_check_at.map(|at| self.runtime().sleep_until(at));
-        let suspicious = self.queue.is_awaiting() && self.client.has_others();
-        let silent =
-            suspicious.then(|| self.runtime().sleep_until(self.last_response_at + SILENCE));
+        let should_check_leader = self.queue.has_in_flight() && self.client.has_other_brokers();
+        let silent = should_check_leader
+            .then(|| self.runtime().sleep_until(self.last_response_at + SILENCE));
         let outgoing = Some(&mut self.outgoing).filter(|bytes| !bytes.is_empty());
         let written = or_never(outgoing.map(|bytes| sender.send_some(bytes)));
         let stream = race(acks.next(), written);
@@ -424,7 +424,7 @@ impl Pump {
         match race(stream, race(check, or_never(silent))).await {
             Either::Left(Either::Left(ack)) => Event::Acknowledged(ack),
             Either::Left(Either::Right(written)) => Event::Written(written),
-            Either::Right(Either::Left(_)) => Event::Look,
+            Either::Right(Either::Left(_)) => Event::Wake,
             Either::Right(Either::Right(())) => Event::Silent,
         }
     }

@@ -37,7 +37,7 @@ pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A batch fails after the broker has reported it as corrupt this many times. The transport detects
 /// corruption in transit, so the batch must be corrupt in this process.
-const DAMAGED_ATTEMPTS: u32 = 5;
+const MAX_CORRUPTION_ERRORS: u32 = 5;
 
 /// Options for sending a partition's batches.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ pub(super) enum Next {
     /// Send this frame.
     Send(Bytes),
     /// Get a producer id, then call `next` again.
-    Identify,
+    InitProducerId,
     /// Wait for an event, or until this time.
     Wait(Option<Instant>),
 }
@@ -78,7 +78,7 @@ pub(super) enum Next {
 pub(super) struct Queue {
     options: QueueOptions,
     waiting: VecDeque<Batch>,
-    awaiting: VecDeque<Batch>,
+    in_flight: VecDeque<Batch>,
     rejected: VecDeque<Batch>,
     identity: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
@@ -97,7 +97,7 @@ impl Queue {
         Self {
             options,
             waiting: VecDeque::new(),
-            awaiting: VecDeque::new(),
+            in_flight: VecDeque::new(),
             rejected: VecDeque::new(),
             identity: None,
             next_sequence: Sequence(0),
@@ -128,11 +128,11 @@ impl Queue {
             }
             let ProducerIdentity { id, epoch } = writer.producer();
             if self.identity != Some((id, epoch)) {
-                self.identify(id, epoch);
+                self.set_producer_id(id, epoch);
             }
         }
         if !self.rejected.is_empty() {
-            if !self.awaiting.is_empty() {
+            if !self.in_flight.is_empty() {
                 return Next::Wait(None);
             }
             self.rejected.append(&mut self.waiting);
@@ -141,10 +141,10 @@ impl Queue {
         if let Some(at) = self.not_before.filter(|at| *at > now) {
             return Next::Wait(Some(at));
         }
-        if self.gap && !self.close_gap() {
+        if self.gap && !self.reset_sequences() {
             return Next::Wait(None);
         }
-        if self.awaiting.len() >= self.options.max_in_flight {
+        if self.in_flight.len() >= self.options.max_in_flight {
             return Next::Wait(None);
         }
         self.send_front()
@@ -152,11 +152,11 @@ impl Queue {
 
     /// Resets the sequence numbers once the outcome of every sent batch is known. Returns false if
     /// acknowledgements must be awaited first.
-    fn close_gap(&mut self) -> bool {
+    fn reset_sequences(&mut self) -> bool {
         if self.waiting.iter().any(|batch| batch.may_be_stored) {
             return true;
         }
-        if !self.awaiting.is_empty() {
+        if !self.in_flight.is_empty() {
             return false;
         }
         self.waiting.iter_mut().for_each(|batch| batch.stamp = None);
@@ -173,7 +173,7 @@ impl Queue {
             if self.options.idempotent && batch.stamp.is_none() {
                 let Some((id, epoch)) = self.identity else {
                     self.waiting.push_front(batch);
-                    return Next::Identify;
+                    return Next::InitProducerId;
                 };
                 let base_sequence = self.next_sequence;
                 batch.stamp = Some(ProducerStamp {
@@ -192,7 +192,7 @@ impl Queue {
             match batch.frame(log, compression, compression_level) {
                 Ok((frame, builder)) => {
                     self.spare = builder.or(self.spare.take());
-                    self.awaiting.push_back(batch);
+                    self.in_flight.push_back(batch);
                     return Next::Send(frame);
                 }
                 Err(error) => {
@@ -200,7 +200,7 @@ impl Queue {
                     let rejection =
                         ClientError::rejected(ErrorCode::InvalidRecord, error.to_string());
                     batch.completion.complete(Err(rejection));
-                    if self.gap && !self.close_gap() {
+                    if self.gap && !self.reset_sequences() {
                         return Next::Wait(None);
                     }
                 }
@@ -209,7 +209,7 @@ impl Queue {
     }
 
     /// Sets a new producer id and restarts the sequence at 0.
-    pub(super) fn identify(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+    pub(super) fn set_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.identity = Some((id, epoch));
         self.next_sequence = Sequence(0);
     }
@@ -222,7 +222,7 @@ impl Queue {
                 base_offset: None,
                 append_timestamp: Timestamp::NONE,
             };
-            for batch in self.awaiting.drain(..) {
+            for batch in self.in_flight.drain(..) {
                 batch.completion.complete(Ok(stored));
             }
             self.progress = true;
@@ -231,7 +231,7 @@ impl Queue {
 
     /// Handles the acknowledgement of the oldest batch in flight.
     pub(super) fn acknowledged(&mut self, now: Instant, ack: &Ack) -> Result<(), ClientError> {
-        let Some(mut batch) = self.awaiting.pop_front() else {
+        let Some(mut batch) = self.in_flight.pop_front() else {
             let what = "received an acknowledgement with no frame in flight".to_owned();
             return Err(ClientError::Protocol(what));
         };
@@ -269,8 +269,8 @@ impl Queue {
             code if code.is_retriable() => {
                 batch.rejection = Some(code);
                 match code == ErrorCode::CorruptMessage && exceeds_corruption_limit(&mut batch) {
-                    true => self.give_up(&batch, self.damaged()),
-                    false => self.put_aside(now, batch),
+                    true => self.fail_batch(&batch, self.on_corrupt()),
+                    false => self.schedule_retry(now, batch),
                 }
             }
             code => {
@@ -288,11 +288,11 @@ impl Queue {
         Ok(())
     }
 
-    fn damaged(&self) -> ClientError {
+    fn on_corrupt(&self) -> ClientError {
         ClientError::Broker {
             code: ErrorCode::CorruptMessage,
             message: format!(
-                "a batch for {} arrived corrupt at the broker in all {DAMAGED_ATTEMPTS} attempts: the memory of this \
+                "a batch for {} arrived corrupt at the broker in all {MAX_CORRUPTION_ERRORS} attempts: the memory of this \
                  machine may be faulty",
                 self.options.name()
             ),
@@ -314,12 +314,12 @@ impl Queue {
         self.gap |= self.rejected.is_empty();
         batch.may_be_stored = false;
         batch.rejection = None;
-        self.put_aside(now, batch);
+        self.schedule_retry(now, batch);
     }
 
     /// Sets a batch aside for a retry. It keeps its sequence numbers, because a retriable error
     /// does not show whether an earlier attempt was stored.
-    fn put_aside(&mut self, now: Instant, batch: Batch) {
+    fn schedule_retry(&mut self, now: Instant, batch: Batch) {
         self.not_before = Some(now + RETRY_BACKOFF);
         self.rejected.push_back(batch);
     }
@@ -327,10 +327,10 @@ impl Queue {
     /// Requeues all unacknowledged batches after the stream broke. If the stream made no progress
     /// and `error` is not retriable, the first batch fails.
     pub(super) fn stream_broken(&mut self, now: Instant, error: &ClientError) {
-        self.awaiting
+        self.in_flight
             .iter_mut()
             .for_each(|batch| batch.may_be_stored = true);
-        self.rejected.append(&mut self.awaiting);
+        self.rejected.append(&mut self.in_flight);
         self.rejected.append(&mut self.waiting);
         std::mem::swap(&mut self.rejected, &mut self.waiting);
         if !std::mem::take(&mut self.progress) {
@@ -340,11 +340,11 @@ impl Queue {
                 return;
             };
             if is_damage && exceeds_corruption_limit(&mut batch) {
-                self.give_up(&batch, self.damaged());
+                self.fail_batch(&batch, self.on_corrupt());
             } else if error.is_retriable() {
                 self.waiting.push_front(batch);
             } else {
-                self.give_up(&batch, error.clone());
+                self.fail_batch(&batch, error.clone());
             }
         }
     }
@@ -356,7 +356,7 @@ impl Queue {
             .pop_front()
             .or_else(|| self.waiting.pop_front())
         {
-            self.give_up(&batch, error.clone());
+            self.fail_batch(&batch, error.clone());
         }
     }
 
@@ -368,20 +368,20 @@ impl Queue {
             what: "the delivery",
             after,
         };
-        for batch in self.awaiting.iter().filter(|batch| batch.deadline <= now) {
+        for batch in self.in_flight.iter().filter(|batch| batch.deadline <= now) {
             batch.completion.complete(Err(error.clone()));
         }
         while let Some(batch) = self.rejected.pop_front_if(|batch| batch.deadline <= now) {
-            self.give_up(&batch, self.cause(&batch, &error));
+            self.fail_batch(&batch, self.expiry_error(&batch, &error));
         }
         while let Some(batch) = self.waiting.pop_front_if(|batch| batch.deadline <= now) {
-            self.give_up(&batch, self.cause(&batch, &error));
+            self.fail_batch(&batch, self.expiry_error(&batch, &error));
         }
     }
 
     /// Returns the error for an expired batch: the broker's last error if the batch is known not to
     /// be stored, otherwise the timeout.
-    fn cause(&self, batch: &Batch, timed_out: &ClientError) -> ClientError {
+    fn expiry_error(&self, batch: &Batch, timed_out: &ClientError) -> ClientError {
         match batch.rejection {
             Some(code) if !batch.may_be_stored => {
                 let reason = self.reason.cached_reason();
@@ -398,7 +398,7 @@ impl Queue {
         }
     }
 
-    fn give_up(&mut self, batch: &Batch, error: ClientError) {
+    fn fail_batch(&mut self, batch: &Batch, error: ClientError) {
         self.gap |= batch.stamp.is_some();
         batch.completion.complete(Err(error));
     }
@@ -408,8 +408,8 @@ impl Queue {
         let first = [self.rejected.front(), self.waiting.front()]
             .into_iter()
             .flatten();
-        let awaiting = self.awaiting.iter().find(|batch| batch.deadline > now);
-        first.chain(awaiting).map(|batch| batch.deadline).min()
+        let in_flight = self.in_flight.iter().find(|batch| batch.deadline > now);
+        first.chain(in_flight).map(|batch| batch.deadline).min()
     }
 
     /// Takes a builder whose buffers can be reused, if there is one.
@@ -418,27 +418,27 @@ impl Queue {
     }
 
     /// Returns whether any batch is in flight.
-    pub(super) fn is_awaiting(&self) -> bool {
-        !self.awaiting.is_empty()
+    pub(super) fn has_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
     }
 
     /// Returns whether the queue is empty.
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.awaiting.is_empty() && self.rejected.is_empty()
+        self.waiting.is_empty() && self.in_flight.is_empty() && self.rejected.is_empty()
     }
 
     /// Returns whether another batch would be sent immediately.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.waiting.is_empty()
             && self.rejected.is_empty()
-            && self.awaiting.len() < self.options.max_in_flight
+            && self.in_flight.len() < self.options.max_in_flight
     }
 }
 
 /// Counts a corruption error and returns whether the batch has reached the limit.
 fn exceeds_corruption_limit(batch: &mut Batch) -> bool {
-    batch.times_damaged += 1;
-    batch.times_damaged >= DAMAGED_ATTEMPTS
+    batch.corruption_errors += 1;
+    batch.corruption_errors >= MAX_CORRUPTION_ERRORS
 }
 
 /// Returns whether `code` rejects the sequence number, which means the batch was not stored.

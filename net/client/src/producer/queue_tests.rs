@@ -37,7 +37,7 @@ fn options() -> QueueOptions {
 }
 
 /// A batch of one to three records, the first of which holds `value`.
-fn gathering(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
+fn open_batch(value: u32, now: Instant) -> (OpenBatch, BatchResult) {
     let mut builder = BatchBuilder::new();
     for _ in 0..=value % 3 {
         builder
@@ -76,13 +76,13 @@ fn result(outcome: BatchResult) -> Option<Result<Option<Offset>, ClientError>> {
 #[derive(Default)]
 struct Broker {
     stored: Vec<u32>,
-    ends: HashMap<ProducerId, Sequence>,
+    next_sequences: HashMap<ProducerId, Sequence>,
     recent: VecDeque<(ProducerId, Sequence, u64)>,
     end: u64,
 }
 
 impl Broker {
-    fn knows(&self, frame: &Bytes) -> bool {
+    fn knows_producer(&self, frame: &Bytes) -> bool {
         let value = &frame[FRAME_HEADER_LEN + BATCH_HEADER_LEN..][6..10];
         self.stored
             .contains(&u32::from_le_bytes(value.try_into().unwrap()))
@@ -95,10 +95,10 @@ impl Broker {
             .producer()
             .expect("the producer is idempotent");
         let (count, base) = (frame.header().record_count, stamp.base_sequence);
-        let next = self.ends.entry(stamp.id).or_insert(Sequence(0));
-        let known =
+        let next = self.next_sequences.entry(stamp.id).or_insert(Sequence(0));
+        let is_duplicate =
             |(id, sequence, _): &&(ProducerId, Sequence, u64)| *id == stamp.id && *sequence == base;
-        if let Some((_, _, offset)) = self.recent.iter().find(known) {
+        if let Some((_, _, offset)) = self.recent.iter().find(is_duplicate) {
             return Ack::appended(Offset(*offset), Timestamp(1), Offset(0));
         }
         if base < *next {
@@ -129,9 +129,9 @@ struct History {
     queue: Queue,
     broker: Broker,
     /// Frames that the broker has not processed.
-    on_the_way: VecDeque<Bytes>,
+    frames_in_flight: VecDeque<Bytes>,
     /// Acknowledgements that the client has not seen.
-    on_the_way_back: VecDeque<Ack>,
+    acks_in_flight: VecDeque<Ack>,
     producers: i64,
 }
 
@@ -142,48 +142,48 @@ impl History {
             now: Instant::now(),
             queue: Queue::new(options()),
             broker: Broker::default(),
-            on_the_way: VecDeque::new(),
-            on_the_way_back: VecDeque::new(),
+            frames_in_flight: VecDeque::new(),
+            acks_in_flight: VecDeque::new(),
             producers: 0,
         }
     }
 
     fn send(&mut self) {
         match self.queue.next(self.now) {
-            Next::Send(frame) => self.on_the_way.push_back(frame),
-            Next::Identify => {
+            Next::Send(frame) => self.frames_in_flight.push_back(frame),
+            Next::InitProducerId => {
                 self.producers += 1;
                 self.queue
-                    .identify(ProducerId(self.producers), ProducerEpoch(0));
+                    .set_producer_id(ProducerId(self.producers), ProducerEpoch(0));
             }
             Next::Wait(until) => self.now = until.unwrap_or(self.now),
         }
     }
 
     fn handle_frame(&mut self, faults: bool) {
-        let Some(frame) = self.on_the_way.pop_front() else {
+        let Some(frame) = self.frames_in_flight.pop_front() else {
             return;
         };
         let ack = match self.random.u32(0..10) {
             0 if faults => Ack::refused(ErrorCode::KafkaStorageError, Offset(0)),
             // A broker never rejects a batch that it has already stored.
-            1 if faults && !self.broker.knows(&frame) => {
+            1 if faults && !self.broker.knows_producer(&frame) => {
                 Ack::refused(ErrorCode::InvalidRecord, Offset(0))
             }
             _ => self.broker.append(&frame),
         };
-        self.on_the_way_back.push_back(ack);
+        self.acks_in_flight.push_back(ack);
     }
 
     fn handle_ack(&mut self) {
-        if let Some(ack) = self.on_the_way_back.pop_front() {
+        if let Some(ack) = self.acks_in_flight.pop_front() {
             self.queue.acknowledged(self.now, &ack).unwrap();
         }
     }
 
     fn break_stream(&mut self) {
-        self.on_the_way.clear();
-        self.on_the_way_back.clear();
+        self.frames_in_flight.clear();
+        self.acks_in_flight.clear();
         let broker = "127.0.0.1:1".parse().unwrap();
         let error = ClientError::Disconnected {
             broker,
@@ -211,7 +211,7 @@ fn random_faults_cause_no_loss_duplicates_or_reordering() {
         let mut history = History::new(seed);
         let mut results = Vec::new();
         for value in 0..BATCHES {
-            let (gathering, result) = gathering(value, history.now);
+            let (gathering, result) = open_batch(value, history.now);
             history.queue.accept(gathering);
             results.push(result);
             (0..history.random.u32(0..20)).for_each(|_| history.step(true));
@@ -248,7 +248,7 @@ fn check(seed: u64, history: &History, results: Vec<BatchResult>) {
 #[test]
 fn a_rejected_batch_backs_off_before_retry() {
     let mut history = History::new(0);
-    let (gathering, outcome) = gathering(0, history.now);
+    let (gathering, outcome) = open_batch(0, history.now);
     history.queue.accept(gathering);
     let start = history.now;
     history.send();
@@ -269,7 +269,7 @@ fn a_rejected_batch_backs_off_before_retry() {
 #[test]
 fn batches_for_another_broker_are_redirected_at_once() {
     let mut history = History::new(0);
-    let (gathering, outcome) = gathering(0, history.now);
+    let (gathering, outcome) = open_batch(0, history.now);
     history.queue.accept(gathering);
     let now = history.now;
     history.send();

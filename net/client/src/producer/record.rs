@@ -213,12 +213,12 @@ impl BatchResult {
         Poll::Pending
     }
 
-    pub(super) fn is_decided(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.lock().result.is_some()
     }
 
     /// Waits until the batch has succeeded or failed.
-    pub(super) async fn decided(&self) {
+    pub(super) async fn completed(&self) {
         let mut slot = None;
         let _ = poll_fn(|cx| self.poll(&mut slot, cx)).await;
     }
@@ -245,7 +245,7 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    pub(super) fn of(writer: Option<Arc<TransactionState>>) -> Self {
+    pub(super) fn for_transaction(writer: Option<Arc<TransactionState>>) -> Self {
         Self {
             result: BatchResult::default(),
             writer,
@@ -259,7 +259,8 @@ impl Completion {
     /// Sets the result. Only the first call takes effect.
     pub(super) fn complete(&self, result: Result<Stored, ClientError>) {
         // Fail the transaction before any waiter sees the result.
-        if let (Some(writer), Err(error), false) = (&self.writer, &result, self.result.is_decided())
+        if let (Some(writer), Err(error), false) =
+            (&self.writer, &result, self.result.is_complete())
         {
             writer.fail(error.clone());
         }

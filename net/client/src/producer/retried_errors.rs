@@ -23,7 +23,7 @@ impl Reports {
     }
 
     /// Subscribes to future reports.
-    pub(super) fn later(&self) -> Troubles {
+    pub(super) fn subscribe(&self) -> Troubles {
         Troubles(self.0.subscribe())
     }
 }

@@ -44,7 +44,7 @@ impl TransactionState {
     }
 
     /// Resets the state for the next transaction, which uses this producer id and epoch.
-    pub(crate) fn continue_as(&self, producer: ProducerIdentity) {
+    pub(crate) fn reset(&self, producer: ProducerIdentity) {
         *self.state() = State {
             producer,
             is_used: false,

@@ -102,7 +102,7 @@ impl Client {
     /// `INVALID_RECORD` at a letter that cannot be sent back, unless `skip_unusable` is set;
     /// `INVALID_CONFIG` if the group has no dead-letter topic.
     pub async fn redrive(&self, group: &str, skip_unusable: bool) -> Result<Redriven, ClientError> {
-        let once = self.without_retries();
+        let no_retry_client = self.without_retries();
         let mut total = Redriven::default();
         loop {
             let request = QueueRequest::Redrive {
@@ -110,9 +110,13 @@ impl Client {
                 skip_unusable,
                 until: total.until,
             };
-            let attempt = || once.call_queue(request.clone());
+            let attempt = || no_retry_client.call_queue(request.clone());
             let response = match attempt().await {
-                Err(error) if self.retries(RetryOn::ForwardedFailover).allow(&error) => {
+                Err(error)
+                    if self
+                        .retries(RetryOn::ForwardedFailover)
+                        .should_retry(&error) =>
+                {
                     self.retrying(RetryOn::RunningAttempt, attempt).await
                 }
                 response => response,

@@ -22,7 +22,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct Membership {
     refresh: mpsc::Sender<()>,
-    left: oneshot::Receiver<()>,
+    leave_done: oneshot::Receiver<()>,
 }
 
 impl Membership {
@@ -46,14 +46,14 @@ impl Membership {
         // The first assignment shows that the group has its start offsets, so that it will receive
         // the records that are produced after this call.
         loop {
-            let is_late = shared.runtime.now() >= deadline;
+            let is_expired = shared.runtime.now() >= deadline;
             match member.heartbeat().await {
-                Ok(()) if is_late || !member.assignment.is_empty() => break,
-                Err(error) if is_late || !error.is_retriable() => return Err(error),
+                Ok(()) if is_expired || !member.assignment.is_empty() => break,
+                Err(error) if is_expired || !error.is_retriable() => return Err(error),
                 _ => shared.runtime.sleep(BACKOFF).await,
             }
         }
-        let ((refresh, refreshes), (has_left, left)) = (mpsc::channel(1), oneshot::channel());
+        let ((refresh, refreshes), (has_left, leave_done)) = (mpsc::channel(1), oneshot::channel());
         shared.runtime.spawn(async move {
             if let Err(error) = member.run(refreshes, &events).await {
                 let _ = events.send(Event::MembershipFailed(error));
@@ -63,7 +63,10 @@ impl Membership {
             let _ = member.heartbeat().await;
             let _ = has_left.send(());
         });
-        Ok(Self { refresh, left })
+        Ok(Self {
+            refresh,
+            leave_done,
+        })
     }
 
     /// Looks up the assignment and the leaders again.
@@ -74,7 +77,7 @@ impl Membership {
 
     pub(super) async fn leave(self) {
         drop(self.refresh);
-        let _ = self.left.await;
+        let _ = self.leave_done.await;
     }
 }
 
@@ -164,9 +167,9 @@ impl Member {
     fn routes(&self) -> Routes {
         let (directory, mut routes) = (self.client.shared().directory(), BTreeMap::new());
         for log in &self.assignment {
-            if let Some(place) = directory.place(*log) {
+            if let Some(address) = directory.leader_address(*log) {
                 routes
-                    .entry(place.broker)
+                    .entry(address.broker)
                     .or_insert_with(Vec::new)
                     .push(*log);
             }

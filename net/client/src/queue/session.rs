@@ -201,7 +201,7 @@ impl Task {
                 let _ = self.client.find_leader(log).await;
                 if shared
                     .directory()
-                    .place(log)
+                    .leader_address(log)
                     .is_some_and(|it| it.broker != self.broker)
                 {
                     return self.link.remote().disconnected("the leader has moved");
@@ -251,7 +251,7 @@ impl Task {
                     let mut records = Vec::new();
                     for partition in &partitions {
                         match self.records(partition, lock_ms, &mut rest, &mut scratch) {
-                            Ok(more) => records.extend(more),
+                            Ok(decoded) => records.extend(decoded),
                             Err(error) => self.report(Event::PartitionFailed(error)),
                         }
                     }

@@ -6,7 +6,7 @@ use millrace_wire::{
     ProducerIdentity, Request, Response, TransactionInfo, TransactionRequest, TransactionResponse,
 };
 
-use super::asking::{call, next_producer};
+use super::requests::{call, next_producer};
 use crate::link::Link;
 use crate::{Client, ClientError, control};
 
@@ -20,11 +20,11 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn list_transactions(&self) -> Result<Vec<TransactionInfo>, ClientError> {
-        let mut all = self.list_on_all(transactions_of).await?;
-        all.sort_unstable_by(|a: &TransactionInfo, b| a.id.cmp(&b.id));
+        let mut transactions = self.list_on_all(transactions_of).await?;
+        transactions.sort_unstable_by(|a: &TransactionInfo, b| a.id.cmp(&b.id));
         // An id whose coordinator moved during the listing may appear twice.
-        all.dedup_by(|a, b| a.id == b.id);
-        Ok(all)
+        transactions.dedup_by(|a, b| a.id == b.id);
+        Ok(transactions)
     }
 
     /// Describes the transaction of a transactional id.
@@ -58,17 +58,19 @@ impl Client {
 
 /// Lists the transactions that one broker coordinates, page by page.
 async fn transactions_of(link: Arc<Link>) -> Result<Vec<TransactionInfo>, ClientError> {
-    let mut all: Vec<TransactionInfo> = Vec::new();
+    let mut transactions: Vec<TransactionInfo> = Vec::new();
     loop {
-        let after = all.last().map_or_else(String::new, |last| last.id.clone());
+        let after = transactions
+            .last()
+            .map_or_else(String::new, |last| last.id.clone());
         let request = Request::Transaction(Box::new(TransactionRequest::List { after }));
         let response = match control::request(&link, &request).await? {
             Response::Transaction(response) => *response,
             other => return Err(control::unexpected(other)),
         };
         match response {
-            TransactionResponse::Listed(part) if part.is_empty() => return Ok(all),
-            TransactionResponse::Listed(part) => all.extend(part),
+            TransactionResponse::Listed(part) if part.is_empty() => return Ok(transactions),
+            TransactionResponse::Listed(part) => transactions.extend(part),
             other => return Err(control::unexpected(Response::Transaction(Box::new(other)))),
         }
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use millrace_wire::{ProducerIdentity, TransactionRequest};
 use tokio::sync::watch;
 
-use super::asking::{is_fenced, next_producer};
+use super::requests::{is_fenced, next_producer};
 use crate::producer::TransactionState;
 use crate::{Client, ClientError};
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug)]
-pub(super) struct Ended {
+pub(super) struct EndOutcome {
     /// The producer id and epoch for the next transaction, or the error that ends this producer.
     pub(super) next: Result<ProducerIdentity, ClientError>,
     /// The error that turned a commit into an abort.
@@ -21,47 +21,47 @@ pub(super) struct Ended {
 
 /// A handle to a commit or abort in progress.
 #[derive(Debug)]
-pub(super) struct Ending {
-    commits: bool,
-    ended: watch::Receiver<Option<Ended>>,
+pub(super) struct PendingEnd {
+    is_commit: bool,
+    ended: watch::Receiver<Option<EndOutcome>>,
 }
 
-impl Ending {
+impl PendingEnd {
     /// Spawns a task that asks the coordinator to end the transaction.
-    pub(super) fn begin(client: &Client, writer: &TransactionState, commits: bool) -> Self {
+    pub(super) fn spawn(client: &Client, writer: &TransactionState, is_commit: bool) -> Self {
         let (sender, ended) = watch::channel(None);
         let (id, producer) = (Arc::clone(writer.id()), writer.producer());
         let runtime = client.shared().runtime.clone();
         let client = client.clone();
         runtime.spawn(async move {
-            let ended = end(&client, &id, producer, commits).await;
+            let ended = end(&client, &id, producer, is_commit).await;
             sender.send_replace(Some(ended));
         });
-        Self { commits, ended }
+        Self { is_commit, ended }
     }
 
     /// Returns whether a commit was requested.
     pub(super) fn commits(&self) -> bool {
-        self.commits
+        self.is_commit
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         self.ended.borrow().is_some() || self.ended.has_changed().is_err()
     }
 
     /// Waits for the outcome.
-    pub(super) async fn ended(&mut self) -> Ended {
+    pub(super) async fn ended(&mut self) -> EndOutcome {
         let ended = self.ended.wait_for(Option::is_some).await;
         let ended = ended.ok().and_then(|ended| ended.clone());
         // The task was dropped with the runtime.
-        ended.unwrap_or(Ended {
+        ended.unwrap_or(EndOutcome {
             next: Err(ClientError::Closed),
             cause: None,
         })
     }
 }
 
-async fn end(client: &Client, id: &str, producer: ProducerIdentity, commits: bool) -> Ended {
+async fn end(client: &Client, id: &str, producer: ProducerIdentity, commits: bool) -> EndOutcome {
     let end = |commit| TransactionRequest::End {
         id: id.to_owned(),
         producer,
@@ -69,7 +69,7 @@ async fn end(client: &Client, id: &str, producer: ProducerIdentity, commits: boo
     };
     let cause = match next_producer(client, &end(commits)).await {
         Err(error) if commits && !error.is_retriable() => error,
-        next => return Ended { next, cause: None },
+        next => return EndOutcome { next, cause: None },
     };
     // The transaction timed out or cannot be committed. An abort distinguishes these cases from a
     // takeover by another producer.
@@ -79,5 +79,5 @@ async fn end(client: &Client, id: &str, producer: ProducerIdentity, commits: boo
         false => cause.clone(),
     });
     let cause = Some(cause);
-    Ended { next, cause }
+    EndOutcome { next, cause }
 }

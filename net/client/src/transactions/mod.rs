@@ -2,7 +2,7 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `asking` | coordinator requests, with retries |
+//! | `requests` | coordinator requests, with retries |
 //! | `ending` | commits or aborts in a background task |
 //! | `admin` | lists, describes and aborts other producers' transactions |
 //! | `error` | errors, classified by how to recover |
@@ -14,9 +14,9 @@
 //! **Invariant:** a transaction begins only after the outcome of the previous one is known.
 
 mod admin;
-mod asking;
 mod ending;
 mod error;
+mod requests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use std::time::Duration;
 
 use millrace_wire::{Acks, CommitOffset, TransactionRequest};
 
-use self::asking::next_producer;
-use self::ending::Ending;
+use self::ending::PendingEnd;
 pub use self::error::TransactionError;
+use self::requests::next_producer;
 use crate::producer::TransactionState;
-use crate::runtime::wait_at_end;
+use crate::runtime::block_until;
 use crate::{
     Client, ClientError, Delivery, GroupConsumer, Producer, ProducerOptions, ProducerRecord,
 };
@@ -83,9 +83,9 @@ pub struct TransactionalProducer {
     /// One producer per topic, reused after a commit.
     producers: BTreeMap<String, Producer>,
     /// The previous transaction, until its outcome is known.
-    ending: Option<Ending>,
+    pending_end: Option<PendingEnd>,
     /// The error that made this producer unusable.
-    over: Option<ClientError>,
+    fatal_error: Option<ClientError>,
 }
 
 impl Client {
@@ -111,8 +111,8 @@ impl Client {
             writer: Arc::new(TransactionState::new(id, producer)),
             options,
             producers: BTreeMap::new(),
-            ending: None,
-            over: None,
+            pending_end: None,
+            fatal_error: None,
         })
     }
 }
@@ -126,7 +126,7 @@ impl TransactionalProducer {
         self.ended().await?;
         Ok(Transaction {
             producer: self,
-            is_over: false,
+            is_ending: false,
         })
     }
 
@@ -138,7 +138,7 @@ impl TransactionalProducer {
             producers.into_values().for_each(Producer::abandon);
         }
         if self.writer.is_used() {
-            self.ending = Some(Ending::begin(&self.client, &self.writer, commit));
+            self.pending_end = Some(PendingEnd::spawn(&self.client, &self.writer, commit));
         } else if !commit {
             self.renew();
         }
@@ -146,24 +146,24 @@ impl TransactionalProducer {
 
     /// Waits until the previous transaction has ended.
     async fn ended(&mut self) -> Result<(), TransactionError> {
-        if let Some(ending) = &mut self.ending {
+        if let Some(ending) = &mut self.pending_end {
             let ended = ending.ended().await;
             let is_committed = ending.commits() && ended.cause.is_none();
-            self.ending = None;
+            self.pending_end = None;
             match ended.next {
-                Ok(next) => self.writer.continue_as(next),
-                Err(error) => self.over = Some(error),
+                Ok(next) => self.writer.reset(next),
+                Err(error) => self.fatal_error = Some(error),
             }
             if !is_committed {
                 let producers = std::mem::take(&mut self.producers);
                 producers.into_values().for_each(Producer::abandon);
                 self.renew();
             }
-            if let (None, Some(cause)) = (&self.over, ended.cause) {
+            if let (None, Some(cause)) = (&self.fatal_error, ended.cause) {
                 return Err(TransactionError::Aborted(cause));
             }
         }
-        match &self.over {
+        match &self.fatal_error {
             Some(error) => Err(TransactionError::BeginAnew(error.clone())),
             None => Ok(()),
         }
@@ -194,8 +194,8 @@ impl TransactionalProducer {
 
 impl Drop for TransactionalProducer {
     fn drop(&mut self) {
-        if let Some(ending) = &self.ending {
-            wait_at_end(END_TIMEOUT, || ending.is_over());
+        if let Some(ending) = &self.pending_end {
+            block_until(END_TIMEOUT, || ending.is_finished());
         }
     }
 }
@@ -205,7 +205,7 @@ impl Drop for TransactionalProducer {
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
     /// Whether a commit or abort has been started.
-    is_over: bool,
+    is_ending: bool,
 }
 
 impl Transaction<'_> {
@@ -247,7 +247,7 @@ impl Transaction<'_> {
         offsets: Vec<CommitOffset>,
     ) -> Result<(), ClientError> {
         let (client, writer) = (&self.producer.client, &self.producer.writer);
-        crate::group::commit_from_outside(client, group, offsets, writer).await
+        crate::group::commit_as_non_member(client, group, offsets, writer).await
     }
 
     /// Waits until all records are stored, then commits them together with the offsets. If any of
@@ -260,7 +260,7 @@ impl Transaction<'_> {
             producer.flush().await;
         }
         let failure = self.producer.writer.failure();
-        self.is_over = true;
+        self.is_ending = true;
         self.producer.end(failure.is_none());
         self.producer.ended().await?;
         match failure {
@@ -275,7 +275,7 @@ impl Transaction<'_> {
     /// [`TransactionError::BeginAnew`]. The transaction is aborted regardless, at the latest when
     /// it times out.
     pub async fn abort(mut self) -> Result<(), TransactionError> {
-        self.is_over = true;
+        self.is_ending = true;
         self.producer.end(false);
         self.producer.ended().await
     }
@@ -283,7 +283,7 @@ impl Transaction<'_> {
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
-        if !self.is_over {
+        if !self.is_ending {
             self.producer.end(false);
         }
     }

@@ -97,7 +97,7 @@ impl FakeGroup {
             self.fence(&id);
             return Ok(assignment(heartbeat.epoch, None));
         }
-        let reported: BTreeSet<u32> = heartbeat.owned.iter().flat_map(numbers).collect();
+        let reported: BTreeSet<u32> = heartbeat.owned.iter().flat_map(partition_ids).collect();
         if heartbeat.epoch == JOIN_EPOCH {
             assert!(reported.is_empty(), "who joins has empty hands");
             self.epoch += 1;
@@ -116,11 +116,12 @@ impl FakeGroup {
         self.members.insert(id.clone(), member);
         let target = self.target(partitions, &id);
         let others = self.members.iter().filter(|(other, _)| **other != id);
-        let taken: BTreeSet<u32> = others.flat_map(|(_, other)| other.owned.clone()).collect();
+        let owned_by_others: BTreeSet<u32> =
+            others.flat_map(|(_, other)| other.owned.clone()).collect();
         let member = self.members.get_mut(&id).expect("it was just put there");
         let assigned: BTreeSet<u32> = if reported.is_subset(&target) {
             member.epoch = self.epoch;
-            target.difference(&taken).copied().collect()
+            target.difference(&owned_by_others).copied().collect()
         } else {
             reported.intersection(&target).copied().collect()
         };
@@ -139,7 +140,7 @@ impl FakeGroup {
     }
 }
 
-fn numbers(owned: &OwnedPartitions) -> Vec<u32> {
+fn partition_ids(owned: &OwnedPartitions) -> Vec<u32> {
     assert_eq!(owned.topic, log(0).topic);
     owned.partitions.clone()
 }

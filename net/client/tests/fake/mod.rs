@@ -108,14 +108,14 @@ impl FakeBroker {
     ) -> Self {
         let certificate = shown.der().clone();
         let fingerprint = certificate_fingerprint(&certificate);
-        let private = rustls_pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
+        let private_key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
         let mut tls = rustls::ServerConfig::builder_with_provider(Arc::new(
             rustls::crypto::ring::default_provider(),
         ))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![certificate], private.into())
+        .with_single_cert(vec![certificate], private_key.into())
         .unwrap();
         tls.alpn_protocols = vec![millrace_wire::ALPN.to_vec()];
         let tls = quinn::crypto::rustls::QuicServerConfig::try_from(tls).unwrap();
@@ -134,7 +134,7 @@ impl FakeBroker {
             changed: Arc::new(Notify::new()),
             endpoint,
         };
-        let serving = Serving {
+        let serving = Server {
             state: Arc::clone(&broker.state),
             changed: Arc::clone(&broker.changed),
         };
@@ -194,12 +194,12 @@ pub(crate) fn log(partition: u32) -> LogId {
 }
 
 #[derive(Clone)]
-struct Serving {
+struct Server {
     state: Arc<Mutex<State>>,
     changed: Arc<Notify>,
 }
 
-impl Serving {
+impl Server {
     async fn connection(self, connection: Connection) {
         while let Ok((send, recv)) = connection.accept_bi().await {
             let (serving, connection) = (self.clone(), connection.clone());
@@ -270,7 +270,8 @@ impl Serving {
         let mut state = self.state.lock().unwrap();
         match request {
             Request::Metadata { topics } => {
-                let wanted = topics.is_none_or(|names| names.iter().any(|name| name == TOPIC));
+                let is_requested =
+                    topics.is_none_or(|names| names.iter().any(|name| name == TOPIC));
                 let topic = Topic {
                     name: TOPIC.to_owned(),
                     id: log(0).topic,
@@ -284,7 +285,7 @@ impl Serving {
                     brokers: Vec::new(),
                     shards: 1,
                     connected_shard: ShardId(0),
-                    topics: wanted.then_some(topic).into_iter().collect(),
+                    topics: is_requested.then_some(topic).into_iter().collect(),
                 })
             }
             Request::InitProducerId => {
@@ -346,22 +347,22 @@ impl Serving {
                 .unwrap_or(Fault::None);
             let ack = match fault {
                 Fault::Reject(code) => {
-                    self.note(log, &frame);
+                    self.record(log, &frame);
                     Ack::refused(code, Offset(0))
                 }
                 Fault::LoseFrame => {
-                    self.note(log, &frame);
+                    self.record(log, &frame);
                     connection.close(VarInt::from_u32(0), b"");
                     return None;
                 }
                 Fault::Reset(code) => {
-                    self.note(log, &frame);
+                    self.record(log, &frame);
                     send.reset(VarInt::from_u32(reset_code(code))).unwrap();
                     return None;
                 }
                 Fault::Hang => std::future::pending().await,
                 Fault::None | Fault::LoseAck => {
-                    self.note(log, &frame);
+                    self.record(log, &frame);
                     self.append(log, frame)
                 }
             };
@@ -375,7 +376,7 @@ impl Serving {
         }
     }
 
-    fn note(&self, log: LogId, frame: &[u8]) {
+    fn record(&self, log: LogId, frame: &[u8]) {
         let frame = millrace_model::Frame::check_stored(frame, log.checksum_seed()).unwrap();
         self.state
             .lock()
@@ -456,8 +457,8 @@ impl Serving {
                         state.cut_consumers_after = None;
                         true
                     }
-                    Some(left) => {
-                        state.cut_consumers_after = Some(left - 1);
+                    Some(remaining) => {
+                        state.cut_consumers_after = Some(remaining - 1);
                         false
                     }
                     None => false,

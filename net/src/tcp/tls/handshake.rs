@@ -46,11 +46,11 @@ impl Handshake {
     pub(super) fn advance(&mut self, input: &mut BytesMut, output: &mut Rope) -> io::Result<bool> {
         while self.connection.is_handshaking() {
             let new = &input[self.retained_len..];
-            let later_len = wire_len(new).and_then(|len| new.len().checked_sub(len));
+            let trailing_len = wire_len(new).and_then(|len| new.len().checked_sub(len));
             // rustls also sees an incomplete record, so that it rejects an invalid header at once.
-            self.process(input, later_len.unwrap_or(0), output)?;
-            match later_len {
-                Some(later_len) => self.retained_len = input.len() - later_len,
+            self.process(input, trailing_len.unwrap_or(0), output)?;
+            match trailing_len {
+                Some(trailing_len) => self.retained_len = input.len() - trailing_len,
                 None => return Ok(false),
             }
             self.records += 1;
@@ -74,22 +74,22 @@ impl Handshake {
         self.connection.peer_certificates()?.first()
     }
 
-    /// Runs rustls on `input` without its last `later_len` bytes, until it needs more.
+    /// Runs rustls on `input` without its last `trailing_len` bytes, until it needs more.
     fn process(
         &mut self,
         input: &mut BytesMut,
-        later_len: usize,
+        trailing_len: usize,
         output: &mut Rope,
     ) -> io::Result<()> {
         let error = loop {
-            match self.step(input, later_len, output) {
+            match self.step(input, trailing_len, output) {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
                 Err(error) => break error,
             }
         };
         // Collect the alert. rustls processes no input while it has output pending.
-        while self.connection.wants_write() && self.step(input, later_len, output) == Ok(true) {}
+        while self.connection.wants_write() && self.step(input, trailing_len, output) == Ok(true) {}
         Err(match error {
             // rustls would print the reason inside the names of its wrappers.
             rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
@@ -104,10 +104,10 @@ impl Handshake {
     fn step(
         &mut self,
         input: &mut BytesMut,
-        later_len: usize,
+        trailing_len: usize,
         output: &mut Rope,
     ) -> Result<bool, rustls::Error> {
-        let len = input.len() - later_len;
+        let len = input.len() - trailing_len;
         let status = self.connection.process_tls_records(&mut input[..len]);
         let discard = status.discard;
         let has_more = match status.state {

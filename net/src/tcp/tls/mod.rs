@@ -32,7 +32,7 @@ use self::cipher::{RECORD_LEN, WIRE_LEN, wire_len};
 use self::handshake::Handshake;
 use self::records::{Input, RecordLayer};
 use super::buffer_pool::BufferPool;
-use super::connection::Room;
+use super::connection::ReadBuffer;
 use super::rope::Rope;
 use super::socket::TcpSocket;
 use crate::tls::{ServerNameCell, TcpIdentity, is_brokers};
@@ -60,18 +60,18 @@ thread_local! {
 /// The TLS state and buffers of one connection.
 pub struct TlsLayer {
     phase: Phase,
-    called: ServerNameCell,
+    server_name: ServerNameCell,
     client_certificate: Option<CertificateDer<'static>>,
     /// Received records. Only the first can be decrypted already.
-    arrived: BytesMut,
+    incoming: BytesMut,
     /// The wire size of that decrypted record, or 0.
     decrypted_len: usize,
     /// The position of its unread plaintext.
     plain: Range<usize>,
     /// Encrypted records that are not sent yet.
-    leaving: Rope,
+    outgoing: Rope,
     /// The number of bytes of the writer's rope that those records contain.
-    owed: usize,
+    pending_len: usize,
     records_per_send: usize,
     /// Whether the client has closed its side.
     has_ended: bool,
@@ -85,17 +85,17 @@ enum Phase {
 
 impl TlsLayer {
     /// Starts the handshake with the client's first bytes.
-    pub(super) fn begin(identity: &TcpIdentity, arrived: BytesMut) -> io::Result<Self> {
-        let (config, called) = identity.for_connection();
+    pub(super) fn start(identity: &TcpIdentity, incoming: BytesMut) -> io::Result<Self> {
+        let (config, server_name) = identity.for_connection();
         Ok(Self {
             phase: Phase::Handshake(Box::new(Handshake::new(config)?)),
-            called,
+            server_name,
             client_certificate: None,
-            arrived,
+            incoming,
             decrypted_len: 0,
             plain: 0..0,
-            leaving: Rope::default(),
-            owed: 0,
+            outgoing: Rope::default(),
+            pending_len: 0,
             records_per_send: MIN_RECORDS_PER_SEND,
             has_ended: false,
         })
@@ -109,35 +109,35 @@ impl TlsLayer {
 
     /// Returns the server name (SNI) that the client requested.
     pub(super) fn server_name(&self) -> Option<&str> {
-        self.called.name()
+        self.server_name.name()
     }
 
     /// Returns the number of bytes received but not read yet.
-    pub(super) fn here(&self) -> usize {
-        self.arrived.len()
+    pub(super) fn buffered(&self) -> usize {
+        self.incoming.len()
     }
 
     /// Returns whether a read makes progress without new bytes from the socket.
     pub(super) fn is_readable(&self) -> bool {
-        let has_record = wire_len(&self.arrived).is_some_and(|len| len <= self.arrived.len());
+        let has_record = wire_len(&self.incoming).is_some_and(|len| len <= self.incoming.len());
         self.has_ended || (has_record && matches!(self.phase, Phase::Established(_)))
     }
 
     /// Returns whether records are queued that no writer waits to send, such as the rest of a long
     /// handshake. The next read sends them.
     pub(super) fn has_unsent_messages(&self) -> bool {
-        self.owed == 0 && !self.leaving.is_empty()
+        self.pending_len == 0 && !self.outgoing.is_empty()
     }
 
     /// Like [`TcpSocket::receive`], but returns decrypted bytes.
     pub(super) fn read<const N: usize>(
         &mut self,
         socket: &TcpSocket,
-        rooms: [Room<'_>; N],
+        buffers: [ReadBuffer<'_>; N],
     ) -> io::Result<Option<usize>> {
-        let read = self.fill(socket, rooms);
+        let read = self.fill(socket, buffers);
         // An idle connection holds no buffer.
-        INPUT.with_borrow_mut(|pool| pool.reclaim(&mut self.arrived));
+        INPUT.with_borrow_mut(|pool| pool.reclaim(&mut self.incoming));
         // After an error, this sends the alert.
         let flushed = self.flush(socket);
         let read = read?;
@@ -145,7 +145,7 @@ impl TlsLayer {
         match read {
             0 if !self.has_ended => Ok(None),
             // The stream ended within a record.
-            0 if !self.arrived.is_empty() => Err(ErrorKind::UnexpectedEof.into()),
+            0 if !self.incoming.is_empty() => Err(ErrorKind::UnexpectedEof.into()),
             read => Ok(Some(read)),
         }
     }
@@ -158,9 +158,9 @@ impl TlsLayer {
             let is_flushed = self.flush(socket)?;
             // Ciphertext is never shorter than its plaintext. Partial progress counts, so that a
             // slow client does not look stalled.
-            let sent = self.owed.saturating_sub(self.leaving.len());
+            let sent = self.pending_len.saturating_sub(self.outgoing.len());
             rope.advance(sent);
-            self.owed -= sent;
+            self.pending_len -= sent;
             written += sent;
             if !is_flushed || rope.is_empty() {
                 return Ok(written);
@@ -173,7 +173,7 @@ impl TlsLayer {
     pub(super) fn close(&mut self, socket: &TcpSocket) {
         if let Phase::Established(records) = &mut self.phase {
             let alert = records.close(AlertDescription::CloseNotify);
-            self.leaving.push(alert.into());
+            self.outgoing.push(alert.into());
         }
         // Ignore errors because the connection is closing anyway.
         let _ = self.flush(socket);
@@ -184,15 +184,15 @@ impl TlsLayer {
     fn fill<const N: usize>(
         &mut self,
         socket: &TcpSocket,
-        rooms: [Room<'_>; N],
+        buffers: [ReadBuffer<'_>; N],
     ) -> io::Result<usize> {
         let (mut read, mut received) = (0, 0);
         // Set after a short read, because another read would find nothing.
         let mut is_drained = false;
-        for mut room in rooms {
-            while room.spare_len() > 0 {
+        for mut buffer in buffers {
+            while buffer.spare_len() > 0 {
                 if self.decrypted_len > 0 {
-                    read += self.take_plaintext(&mut room);
+                    read += self.take_plaintext(&mut buffer);
                 } else if !self.step().inspect_err(|_| self.phase = Phase::Failed)? {
                     if self.has_ended || is_drained || received > read + MAX_READ_OVERHEAD {
                         return Ok(read);
@@ -204,20 +204,20 @@ impl TlsLayer {
         Ok(read)
     }
 
-    fn take_plaintext(&mut self, room: &mut Room<'_>) -> usize {
-        let taken = room.put(&self.arrived[self.plain.clone()]);
-        self.plain.start += taken;
+    fn take_plaintext(&mut self, buffer: &mut ReadBuffer<'_>) -> usize {
+        let copied = buffer.put(&self.incoming[self.plain.clone()]);
+        self.plain.start += copied;
         if self.plain.is_empty() {
-            self.arrived.advance(mem::take(&mut self.decrypted_len));
+            self.incoming.advance(mem::take(&mut self.decrypted_len));
         }
-        taken
+        copied
     }
 
     /// Completes the handshake or decrypts the next record. Returns false if that needs more bytes.
     fn step(&mut self) -> io::Result<bool> {
         match &mut self.phase {
             Phase::Handshake(handshake) => {
-                let is_complete = handshake.advance(&mut self.arrived, &mut self.leaving)?;
+                let is_complete = handshake.advance(&mut self.incoming, &mut self.outgoing)?;
                 if is_complete
                     && let Phase::Handshake(handshake) =
                         mem::replace(&mut self.phase, Phase::Failed)
@@ -227,7 +227,7 @@ impl TlsLayer {
                 }
                 Ok(is_complete)
             }
-            Phase::Established(records) => match records.open(&mut self.arrived) {
+            Phase::Established(records) => match records.open(&mut self.incoming) {
                 Ok(Input::Incomplete) => Ok(false),
                 Ok(Input::Record { len, data }) => {
                     (self.decrypted_len, self.plain) = (len, data);
@@ -235,12 +235,12 @@ impl TlsLayer {
                 }
                 Ok(Input::End) => {
                     self.has_ended = true;
-                    self.arrived.clear();
+                    self.incoming.clear();
                     Ok(false)
                 }
                 Err(error) => {
                     if let Some(alert) = error.alert() {
-                        self.leaving.push(records.close(alert).into());
+                        self.outgoing.push(records.close(alert).into());
                     }
                     Err(error.into())
                 }
@@ -251,22 +251,22 @@ impl TlsLayer {
 
     /// Reads more records and returns the byte count.
     fn receive(&mut self, socket: &TcpSocket, is_drained: &mut bool) -> io::Result<usize> {
-        INPUT.with_borrow_mut(|pool| pool.lend(&mut self.arrived));
+        INPUT.with_borrow_mut(|pool| pool.lend(&mut self.incoming));
         // A shorter read is cheaper than growing the buffer.
-        if !self.arrived.try_reclaim(READ_LEN) {
-            self.arrived.reserve(WIRE_LEN);
+        if !self.incoming.try_reclaim(READ_LEN) {
+            self.incoming.reserve(WIRE_LEN);
         }
-        let room = Room {
-            of: &mut self.arrived,
+        let buffer = ReadBuffer {
+            of: &mut self.incoming,
             len: READ_LEN,
         };
-        let wanted = room.spare_len();
-        let received = socket.receive([room])?;
+        let capacity = buffer.spare_len();
+        let received = socket.receive([buffer])?;
         // Many clients close without sending `close_notify`. The caller detects a truncated
         // message by its length prefix.
         self.has_ended |= received == Some(0);
         let len = received.unwrap_or(0);
-        *is_drained = len < wanted;
+        *is_drained = len < capacity;
         Ok(len)
     }
 
@@ -279,18 +279,18 @@ impl TlsLayer {
         let max = self.records_per_send;
         out.clear();
         out.reserve_exact(max * WIRE_LEN);
-        let (mut cursor, mut owed) = (rope.cursor(), 0);
-        while owed < rope.len().min(max * RECORD_LEN) {
-            let len = RECORD_LEN.min(rope.len() - owed);
+        let (mut cursor, mut pending_len) = (rope.cursor(), 0);
+        while pending_len < rope.len().min(max * RECORD_LEN) {
+            let len = RECORD_LEN.min(rope.len() - pending_len);
             match records.seal(out, |out| cursor.copy_to(out, len)) {
-                Ok(()) => owed += len,
+                Ok(()) => pending_len += len,
                 Err(error) if out.is_empty() => return Err(error.into()),
                 // Send the earlier records first. The next call fails again.
                 Err(_) => break,
             }
         }
         // Without `MSG_MORE`, each write would end a TCP segment.
-        let flags = match owed < rope.len() {
+        let flags = match pending_len < rope.len() {
             true => libc::MSG_MORE,
             false => 0,
         };
@@ -299,21 +299,21 @@ impl TlsLayer {
         let sent = sent
             .inspect_err(|_| self.phase = Phase::Failed)?
             .unwrap_or(0);
-        self.owed = owed;
+        self.pending_len = pending_len;
         if sent < out.len() {
             self.records_per_send = MIN_RECORDS_PER_SEND;
-        } else if owed == max * RECORD_LEN {
+        } else if pending_len == max * RECORD_LEN {
             self.records_per_send = MAX_RECORDS_PER_SEND.min(2 * max);
         }
-        self.leaving.push(Bytes::copy_from_slice(&out[sent..]));
+        self.outgoing.push(Bytes::copy_from_slice(&out[sent..]));
         Ok(())
     }
 
     /// Sends the queued records. Returns whether all were sent.
     fn flush(&mut self, socket: &TcpSocket) -> io::Result<bool> {
-        while !self.leaving.is_empty() {
-            match socket.send_rope(&self.leaving)? {
-                Some(sent) => self.leaving.advance(sent),
+        while !self.outgoing.is_empty() {
+            match socket.send_rope(&self.outgoing)? {
+                Some(sent) => self.outgoing.advance(sent),
                 None => return Ok(false),
             }
         }

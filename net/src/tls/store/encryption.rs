@@ -56,9 +56,9 @@ pub(super) fn decrypt(
     let parameters = parameters.unwrap_or(&null);
     let plain = match scheme {
         JKS_PROTECTOR => jks::unprotect(encrypted, password),
-        pbes2::PBES2_OID => by_pbes2(parameters, encrypted, password)?,
-        PBES1_MD5_DES => by_pbes1(parameters, encrypted, password)?,
-        _ => by_pkcs12(scheme, parameters, encrypted, password)?,
+        pbes2::PBES2_OID => decrypt_pbes2(parameters, encrypted, password)?,
+        PBES1_MD5_DES => decrypt_pbes1(parameters, encrypted, password)?,
+        _ => decrypt_pkcs12(scheme, parameters, encrypted, password)?,
     };
     let plain = plain.filter(|plain| is_sequence(plain));
     plain.ok_or(StoreError::Password)
@@ -70,7 +70,7 @@ fn is_sequence(bytes: &[u8]) -> bool {
     AnyRef::from_der(bytes).is_ok_and(|any| any.tag() == Tag::Sequence)
 }
 
-fn by_pbes2(
+fn decrypt_pbes2(
     parameters: &Any,
     encrypted: &[u8],
     password: &str,
@@ -89,7 +89,7 @@ fn by_pbes2(
 }
 
 /// `PBEWithMD5AndDES`, the default of `openssl pkcs8 -topk8` before OpenSSL 1.1.
-fn by_pbes1(
+fn decrypt_pbes1(
     parameters: &Any,
     encrypted: &[u8],
     password: &str,
@@ -105,7 +105,7 @@ fn by_pbes1(
     Ok(cbc::<Des>(key, iv, encrypted))
 }
 
-fn by_pkcs12(
+fn decrypt_pkcs12(
     scheme: ObjectIdentifier,
     parameters: &Any,
     encrypted: &[u8],

@@ -109,10 +109,10 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let Some((taken, rest)) = self.0.split_at_checked(len) else {
+        let Some((bytes, rest)) = self.0.split_at_checked(len) else {
             return Err(StoreError::Malformed("the JKS store ends early".to_owned()));
         };
         self.0 = rest;
-        Ok(taken)
+        Ok(bytes)
     }
 }

@@ -72,7 +72,7 @@ impl From<der::Error> for StoreError {
 }
 
 impl Format {
-    pub(super) fn of(bytes: &[u8]) -> Self {
+    pub(super) fn detect(bytes: &[u8]) -> Self {
         match bytes {
             _ if bytes.starts_with(&jks::MAGIC) => Self::Jks,
             _ if bytes.starts_with(&JCEKS_MAGIC) => Self::Jceks,
@@ -88,7 +88,7 @@ impl Format {
 impl Store {
     /// Parses a store. Without a password its integrity is not checked, as in Java.
     pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Self, StoreError> {
-        match Format::of(bytes) {
+        match Format::detect(bytes) {
             Format::Jks => jks::parse(bytes, password),
             Format::Jceks => Err(StoreError::Unsupported("the JCEKS format".to_owned())),
             Format::Pkcs12 => pkcs12::parse(bytes, password),

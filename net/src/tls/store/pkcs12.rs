@@ -146,28 +146,28 @@ fn alias(bag: &SafeBag) -> Option<String> {
 
 /// Returns the certificate of the key with this id, followed by its issuers. A store does not keep
 /// them in order.
-fn chain(key_id: Option<&Any>, all: &[StoredCertificate]) -> Vec<CertificateDer<'static>> {
-    let own = all
+fn chain(key_id: Option<&Any>, certificates: &[StoredCertificate]) -> Vec<CertificateDer<'static>> {
+    let leaf = certificates
         .iter()
         .find(|it| key_id.is_some() && it.key_id.as_ref() == key_id);
-    let mut next = own.or_else(|| all.iter().find(|it| !it.is_trusted));
+    let mut next = leaf.or_else(|| certificates.iter().find(|it| !it.is_trusted));
     let mut chain = Vec::new();
     while let Some(current) = next.filter(|it| !chain.contains(&it.der)) {
         chain.push(current.der.clone());
-        next = issuer(current, all);
+        next = issuer(current, certificates);
     }
     chain
 }
 
 fn issuer<'a>(
     certificate: &StoredCertificate,
-    all: &'a [StoredCertificate],
+    certificates: &'a [StoredCertificate],
 ) -> Option<&'a StoredCertificate> {
     let certificate = Certificate::parse(&certificate.der).ok()?;
     if certificate.issuer() == certificate.subject() {
         return None;
     }
-    let issuers = all.iter().filter(|other| {
+    let issuers = certificates.iter().filter(|other| {
         Certificate::parse(&other.der).is_ok_and(|other| other.subject() == certificate.issuer())
     });
     // A trusted entry with the same name may be an earlier certificate of the CA.

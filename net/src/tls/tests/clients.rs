@@ -115,18 +115,18 @@ fn no_byte_of_a_certificate_can_be_changed() {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     });
     let now = seconds(4_102_444_800);
-    for (trusted, whole) in [
+    for (trusted, intact) in [
         (root.der().clone(), with_usages.der().clone()),
         (certificate("ca"), certificate("v1")),
         (certificate("p521-ca"), certificate("of-p521-sha512")),
     ] {
         let mut random = fastrand::Rng::with_seed(39);
         assert_eq!(
-            verify_at(now, &trusted, std::slice::from_ref(&whole)),
+            verify_at(now, &trusted, std::slice::from_ref(&intact)),
             Ok(())
         );
-        for at in 0..whole.len() {
-            let mut changed = whole.to_vec();
+        for at in 0..intact.len() {
+            let mut changed = intact.to_vec();
             changed[at] ^= random.u8(1..);
             let verified = verify_at(now, &trusted, &[changed.into()]);
             assert!(verified.is_err(), "byte {at}");
@@ -138,9 +138,9 @@ fn no_byte_of_a_certificate_can_be_changed() {
 fn a_self_signed_certificate_is_accepted_only_if_it_is_trusted_itself() {
     let changes: [Change; 2] = [|_| {}, |params| params.is_ca = CA];
     for change in changes {
-        let (own, namesake) = (issue("a", None, change), issue("a", None, change));
-        assert_eq!(verify(&own, &[&own]), Ok(()));
-        assert!(verify(&own, &[&namesake]).is_err());
+        let (original, same_name) = (issue("a", None, change), issue("a", None, change));
+        assert_eq!(verify(&original, &[&original]), Ok(()));
+        assert!(verify(&original, &[&same_name]).is_err());
     }
 }
 
@@ -201,9 +201,9 @@ fn intermediates_must_be_valid_and_within_the_path_length() {
     });
     let client = issue("client", Some(&last), |_| {});
     assert_eq!(verify(&root, &[&client, &last]), Ok(()));
-    let beyond = ca("beyond", Some(&last));
-    let client = issue("client", Some(&beyond), |_| {});
-    assert_error_contains(verify(&root, &[&client, &beyond, &last]), &["PathLen"]);
+    let too_deep = ca("beyond", Some(&last));
+    let client = issue("client", Some(&too_deep), |_| {});
+    assert_error_contains(verify(&root, &[&client, &too_deep, &last]), &["PathLen"]);
 }
 
 #[test]

@@ -60,8 +60,8 @@ impl ServerCertVerifier for AnyServer {
 
 /// Loads a listener of a broker whose own certificate has an RSA key.
 pub(crate) fn load(options: &TlsOptions) -> Result<TcpIdentity, TlsError> {
-    let own = ServerIdentity::from_source(&pem_files("broker")).unwrap();
-    TcpIdentity::load(options, &own)
+    let broker_identity = ServerIdentity::from_source(&pem_files("broker")).unwrap();
+    TcpIdentity::load(options, &broker_identity)
 }
 
 /// Loads a listener that offers only `suite`.
@@ -140,7 +140,7 @@ fn with_suites(names: &[&str]) -> TlsOptions {
 }
 
 #[test]
-fn every_kind_of_key_serves_on_both_sides() {
+fn every_key_type_works_for_server_and_client() {
     let mut sources = ["broker", "v1", "p521"].map(pem_files).to_vec();
     let stores = ["p256.jks", "p384.jks", "p521.jks", "ed25519.p12"];
     sources.extend(stores.map(|name| store(name, Some(STORE_PASSWORD), None)));
@@ -255,18 +255,18 @@ fn suites_that_no_client_could_use_are_rejected() {
 
 #[test]
 fn a_listener_follows_the_brokers_certificate_unless_it_has_its_own() {
-    let of = |name| ServerIdentity::from_source(&pem_files(name)).unwrap();
-    let own = of("broker");
+    let load_identity = |name| ServerIdentity::from_source(&pem_files(name)).unwrap();
+    let broker_identity = load_identity("broker");
     let separate = TlsOptions {
         key: Some(pem_files("p521")),
         ..with_client_auth(ClientAuth::Required)
     };
-    let following = TcpIdentity::load(&TlsOptions::default(), &own).unwrap();
-    let separate = TcpIdentity::load(&separate, &own).unwrap();
-    own.exchange(&of("v1"));
-    assert_eq!(following.fingerprint(), of("v1").fingerprint());
-    assert_eq!(separate.fingerprint(), of("p521").fingerprint());
-    let end = |name| crate::tls::certificate_ends(&material(name)).unwrap()[0];
+    let following = TcpIdentity::load(&TlsOptions::default(), &broker_identity).unwrap();
+    let separate = TcpIdentity::load(&separate, &broker_identity).unwrap();
+    broker_identity.exchange(&load_identity("v1"));
+    assert_eq!(following.fingerprint(), load_identity("v1").fingerprint());
+    assert_eq!(separate.fingerprint(), load_identity("p521").fingerprint());
+    let end = |name| crate::tls::certificate_expiries(&material(name)).unwrap()[0];
     assert_eq!(following.ends().authority, None);
     assert_eq!(separate.ends().certificate, end("p521.pem"));
     assert_eq!(separate.ends().authority, Some(end("ca.pem")));
@@ -287,6 +287,10 @@ fn the_common_name_covers_a_host_only_without_alternative_names() {
             key: Some(pem_files(name)),
             ..TlsOptions::default()
         };
-        assert_eq!(load(&options).unwrap().covers(host), is_covered, "{host}");
+        assert_eq!(
+            load(&options).unwrap().matches_host(host),
+            is_covered,
+            "{host}"
+        );
     }
 }

@@ -41,8 +41,8 @@ fn every_kind_of_store_gives_the_chain_in_order() {
         ("keytool.jks", None, Some(KEY_PASSWORD)),
         ("unicode.jks", Some("päss€"), None),
     ] {
-        let found = chain(&store(name, password, key_password));
-        assert_eq!(found.unwrap(), expected, "{name}");
+        let result = chain(&store(name, password, key_password));
+        assert_eq!(result.unwrap(), expected, "{name}");
     }
 }
 
@@ -50,25 +50,25 @@ fn every_kind_of_store_gives_the_chain_in_order() {
 #[test]
 fn keys_that_keytool_generates_are_read() {
     for name in ["p256.jks", "p384.jks", "p521.jks", "ed25519.p12"] {
-        let found = chain(&store(name, Some(STORE_PASSWORD), None));
-        assert_eq!(found.unwrap().len(), 1, "{name}");
+        let result = chain(&store(name, Some(STORE_PASSWORD), None));
+        assert_eq!(result.unwrap().len(), 1, "{name}");
     }
 }
 
 #[test]
 fn a_wrong_or_missing_password_names_its_setting() {
     for name in ["openssl.p12", "keytool-legacy.p12", "keytool.jks"] {
-        let found = chain(&store(name, Some("wrong"), None));
-        assert_error_contains(found, &[name, "(ssl.keystore.password) is wrong"]);
-        let found = chain(&store(name, Some(STORE_PASSWORD), Some("wrong")));
-        assert_error_contains(found, &[name, "(ssl.key.password) is wrong"]);
-        let found = trusted(&trust_store(name, Some("wrong")));
-        assert_error_contains(found, &[name, "(ssl.truststore.password) is wrong"]);
+        let result = chain(&store(name, Some("wrong"), None));
+        assert_error_contains(result, &[name, "(ssl.keystore.password) is wrong"]);
+        let result = chain(&store(name, Some(STORE_PASSWORD), Some("wrong")));
+        assert_error_contains(result, &[name, "(ssl.key.password) is wrong"]);
+        let result = trusted(&trust_store(name, Some("wrong")));
+        assert_error_contains(result, &[name, "(ssl.truststore.password) is wrong"]);
     }
-    let found = chain(&store("keytool.p12", None, None));
-    assert_error_contains(found, &["set ssl.keystore.password"]);
-    let found = trusted(&trust_store("trust.p12", None));
-    assert_error_contains(found, &["set ssl.truststore.password"]);
+    let result = chain(&store("keytool.p12", None, None));
+    assert_error_contains(result, &["set ssl.keystore.password"]);
+    let result = trusted(&trust_store("trust.p12", None));
+    assert_error_contains(result, &["set ssl.truststore.password"]);
 }
 
 #[test]
@@ -84,8 +84,8 @@ fn unsupported_input_names_the_cause_and_a_command() {
     }
     assert_error_contains(chain(&pem_files("rsa1024")), &["RSA key of 1024 bits"]);
     for (key, cause) in [("legacy", "Proc-Type"), ("scrypt", "scrypt, which")] {
-        let found = chain(&encrypted(key, Some(KEY_PASSWORD)));
-        assert_error_contains(found, &[cause, "openssl pkcs8 -topk8"]);
+        let result = chain(&encrypted(key, Some(KEY_PASSWORD)));
+        assert_error_contains(result, &[cause, "openssl pkcs8 -topk8"]);
     }
     let as_pem = KeySource::pem_files(&material("keytool.jks"), &material("broker.key"));
     assert_error_contains(chain(&as_pem), &["ssl.keystore.location"]);
@@ -104,8 +104,8 @@ fn encrypted_keys_are_read_with_their_password_only() {
         "pbe-sha1-rc4-40",
         "pbe-sha1-rc4-128",
     ] {
-        let found = chain(&encrypted(key, Some(KEY_PASSWORD)));
-        assert_eq!(found.unwrap(), [certificate("v1")], "{key}");
+        let result = chain(&encrypted(key, Some(KEY_PASSWORD)));
+        assert_eq!(result.unwrap(), [certificate("v1")], "{key}");
         assert_error_contains(chain(&encrypted(key, Some("wrong"))), &[key, "is wrong"]);
         assert_error_contains(chain(&encrypted(key, None)), &["set ssl.key.password"]);
     }
@@ -123,8 +123,8 @@ fn trust_stores_match_java_behaviour() {
         ("keytool.jks", Some(STORE_PASSWORD), "broker"),
         ("key-password.p12", Some(STORE_PASSWORD), "broker"),
     ] {
-        let found = trusted(&trust_store(name, password));
-        assert_eq!(found.unwrap(), [certificate(expected)], "{name}");
+        let result = trusted(&trust_store(name, password));
+        assert_eq!(result.unwrap(), [certificate(expected)], "{name}");
     }
 }
 
@@ -201,9 +201,9 @@ fn damaged_files_cause_no_panic() {
         ("pbes2-aes.key", 50),
         ("p521.pem", 1000),
     ] {
-        let whole = fs::read(material(name)).unwrap();
+        let intact = fs::read(material(name)).unwrap();
         for _ in 0..rounds {
-            let mut bytes = whole.clone();
+            let mut bytes = intact.clone();
             for _ in 0..random.usize(1..4) {
                 let at = random.usize(..bytes.len());
                 bytes[at] = match random.bool() {
@@ -243,7 +243,7 @@ fn native_clients_get_the_generated_certificate_only_if_they_cannot_verify_the_c
         let identity = ServerIdentity::standalone(Some(&key), directory.path()).unwrap();
         let is_generated = identity.fingerprint() == generated.fingerprint();
         assert_eq!(is_generated, is_replaced, "{name}");
-        let shown = identity.current();
-        assert_eq!(*shown.over_tcp.certificate(), certificate(name));
+        let credential = identity.current();
+        assert_eq!(*credential.over_tcp.certificate(), certificate(name));
     }
 }

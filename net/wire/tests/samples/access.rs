@@ -90,7 +90,7 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         mechanisms: vec![1, 2],
         is_super_user: true,
     };
-    let explained = Explained {
+    let explanation = Explained {
         is_allowed: false,
         rules_hold: true,
         decided_by: DecidedBy::Rule(rule()),
@@ -102,7 +102,7 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         ("access.users", AccessTold::Users(vec![user])),
         ("access.rules", AccessTold::Rules(vec![rule()])),
         ("access.removed", AccessTold::Removed(vec![vec![rule()]])),
-        ("access.explained", AccessTold::Explained(explained)),
+        ("access.explained", AccessTold::Explained(explanation)),
     ];
     let responses =
         responses.map(|(name, responses)| (name, Response::Access(Box::new(responses))));

@@ -38,7 +38,7 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
         assignor: None,
         owned: Vec::new(),
     };
-    let staying = GroupHeartbeat {
+    let heartbeat = GroupHeartbeat {
         epoch: 5,
         instance: Some("till-1".into()),
         rack: Some("b".into()),
@@ -68,9 +68,9 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
         producer: super::transactions::producer(),
         commit: commit.clone(),
     };
-    let all = [
+    let samples = [
         ("group.join", GroupRequest::Heartbeat(joining)),
-        ("group.heartbeat", GroupRequest::Heartbeat(staying)),
+        ("group.heartbeat", GroupRequest::Heartbeat(heartbeat)),
         ("group.commit", GroupRequest::Commit(commit)),
         (
             "group.fetch_all",
@@ -105,7 +105,8 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
             },
         ),
     ];
-    all.map(|(name, request)| (name, Request::Group(Box::new(request))))
+    samples
+        .map(|(name, request)| (name, Request::Group(Box::new(request))))
         .into()
 }
 
@@ -130,7 +131,7 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         committed: Some(committed()),
         code: 0,
     };
-    let nothing = GroupOffset {
+    let uncommitted = GroupOffset {
         committed: None,
         code: 3,
         ..offset.clone()
@@ -161,13 +162,13 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         target_epoch: Some(6),
         members: vec![member],
     };
-    let all = [
+    let samples = [
         ("group.assignment", GroupResponse::Heartbeat(assignment)),
         ("group.unchanged", GroupResponse::Heartbeat(unchanged)),
         ("group.committed", GroupResponse::Committed(vec![0, 113])),
         (
             "group.offsets",
-            GroupResponse::Offsets(vec![offset, nothing]),
+            GroupResponse::Offsets(vec![offset, uncommitted]),
         ),
         ("group.listed", GroupResponse::Listed(vec![listed.clone()])),
         (
@@ -184,6 +185,7 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
             GroupResponse::OffsetsDeleted(vec![86]),
         ),
     ];
-    all.map(|(name, response)| (name, Response::Group(Box::new(response))))
+    samples
+        .map(|(name, response)| (name, Response::Group(Box::new(response))))
         .into()
 }

@@ -14,7 +14,7 @@ pub(super) fn requests() -> [(&'static str, Request); 3] {
         anchor: Some((Offset(3), LeaderEpoch(4))),
         skip: 5,
     };
-    let all = [
+    let samples = [
         (
             "logs.describe",
             LogRequest::Describe(vec![(log, Some(LeaderEpoch(1)))]),
@@ -22,7 +22,7 @@ pub(super) fn requests() -> [(&'static str, Request); 3] {
         ("logs.read", read),
         ("logs.scrub", LogRequest::Scrub { start: true }),
     ];
-    all.map(|(name, request)| (name, Request::Logs(Box::new(request))))
+    samples.map(|(name, request)| (name, Request::Logs(Box::new(request))))
 }
 
 pub(super) fn responses() -> [(&'static str, Response); 3] {
@@ -42,7 +42,7 @@ pub(super) fn responses() -> [(&'static str, Response); 3] {
         repaired: 5,
         damaged: 6,
     };
-    let all = [
+    let samples = [
         (
             "logs.described",
             LogResponse::Described(vec![LogState::Opening, LogState::Offline, open]),
@@ -56,5 +56,5 @@ pub(super) fn responses() -> [(&'static str, Response); 3] {
         ),
         ("logs.scrub", LogResponse::Scrub(progress)),
     ];
-    all.map(|(name, response)| (name, Response::Logs(Box::new(response))))
+    samples.map(|(name, response)| (name, Response::Logs(Box::new(response))))
 }

@@ -37,9 +37,9 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("retention.ms".to_owned(), None),
         ("a".to_owned(), Some("b".to_owned())),
     ];
-    let none = None::<Vec<String>>;
+    let all_topics = None::<Vec<String>>;
     vec![
-        ("metadata_all", Request::Metadata { topics: none }),
+        ("metadata_all", Request::Metadata { topics: all_topics }),
         (
             "metadata_some",
             Request::Metadata {
@@ -247,15 +247,15 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
 
 /// Every sample as bytes on the wire.
 pub(crate) fn encoded() -> Vec<(String, Vec<u8>)> {
-    let mut all = Vec::new();
+    let mut samples = Vec::new();
     for (name, request) in requests() {
-        all.push((
+        samples.push((
             format!("request.{name}"),
             encode(StreamKind::Control, &request).unwrap(),
         ));
     }
     for (name, response) in responses() {
-        all.push((
+        samples.push((
             format!("response.{name}"),
             encode(StreamKind::Control, &response).unwrap(),
         ));
@@ -265,38 +265,39 @@ pub(crate) fn encoded() -> Vec<(String, Vec<u8>)> {
         log,
         acks: Acks::All,
     };
-    all.push(("produce_open".into(), encode(kinds[0], &open).unwrap()));
+    samples.push(("produce_open".into(), encode(kinds[0], &open).unwrap()));
     let opened = ProduceOpened {
         max_message_bytes: 1 << 20,
         on_owning_shard: true,
     };
-    all.push(("produce_opened".into(), encode(kinds[0], &opened).unwrap()));
+    samples.push(("produce_opened".into(), encode(kinds[0], &opened).unwrap()));
     let open = ConsumeOpen {
         log,
         from: OffsetSpec::At(Offset(17)),
     };
-    all.push(("consume_open".into(), encode(kinds[1], &open).unwrap()));
+    samples.push(("consume_open".into(), encode(kinds[1], &open).unwrap()));
     let opened = ConsumeOpened {
         start: Offset(17),
         log_start: Offset(3),
         high_watermark: Offset(99),
         on_owning_shard: false,
     };
-    all.push(("consume_opened".into(), encode(kinds[1], &opened).unwrap()));
-    all.extend(replica::opens());
-    all.push(("quorum_open".into(), replica::quorum_open(None)));
+    samples.push(("consume_opened".into(), encode(kinds[1], &opened).unwrap()));
+    samples.extend(replica::opens());
+    samples.push(("quorum_open".into(), replica::quorum_open(None)));
     let founded = replica::quorum_open(Some([0xf0; 32]));
-    all.push(("quorum_open.founded".into(), founded));
-    all.push(transactions::open());
-    all.extend(queues::encoded());
+    samples.push(("quorum_open.founded".into(), founded));
+    samples.push(transactions::open());
+    samples.extend(queues::encoded());
     let request = millrace_wire::InterBrokerRequest {
         api: millrace_wire::InterBrokerApi::StoreId,
         forward_to: Some(BrokerId(2)),
         body: "null".into(),
     };
     let bytes = encode(StreamKind::InterBroker, &request).unwrap();
-    all.push(("inter_broker".into(), bytes));
-    all.into_iter()
+    samples.push(("inter_broker".into(), bytes));
+    samples
+        .into_iter()
         .map(|(name, bytes)| (name, bytes.to_vec()))
         .collect()
 }

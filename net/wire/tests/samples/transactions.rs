@@ -30,7 +30,7 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
         coordinator_epoch: CoordinatorEpoch(5),
         partitions: vec![partitions()],
     };
-    let all = [
+    let samples = [
         (
             "transaction.begin",
             TransactionRequest::Begin {
@@ -82,7 +82,8 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
             TransactionRequest::LocalStart { log: super::log() },
         ),
     ];
-    all.map(|(name, request)| (name, Request::Transaction(Box::new(request))))
+    samples
+        .map(|(name, request)| (name, Request::Transaction(Box::new(request))))
         .into()
 }
 
@@ -95,7 +96,7 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
         started: Timestamp(1_700_000_000_000),
         partitions: vec![partitions()],
     };
-    let all = [
+    let samples = [
         (
             "transaction.producer",
             TransactionResponse::Producer(producer()),
@@ -122,7 +123,8 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
             TransactionResponse::LocalStart(Some(millrace_model::Offset(7))),
         ),
     ];
-    all.map(|(name, response)| (name, Response::Transaction(Box::new(response))))
+    samples
+        .map(|(name, response)| (name, Response::Transaction(Box::new(response))))
         .into()
 }
 

@@ -38,7 +38,7 @@ macro_rules! numbered {
 
             /// Returns the value with this code. The codes 0 (unknown) and 1 (any) have no value.
             #[must_use]
-            pub const fn from_number(number: i8) -> Option<Self> {
+            pub const fn from_code(number: i8) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$value),)*
                     _ => None,
@@ -259,7 +259,7 @@ impl AclFilter {
 
     /// Returns a filter that matches only this ACL.
     #[must_use]
-    pub fn exactly(acl: &Acl) -> Self {
+    pub fn exact(acl: &Acl) -> Self {
         Self {
             resource: Some(acl.resource),
             name: Some(acl.name.clone()),
@@ -293,13 +293,13 @@ impl AclFilter {
     pub fn runs(filters: &[Self]) -> impl Iterator<Item = &[Self]> {
         let mut wide = 0;
         filters.split_inclusive(move |filter| {
-            wide = wide % super::MAX_WIDE_FILTERS + usize::from(filter.only().is_none());
+            wide = wide % super::MAX_WIDE_FILTERS + usize::from(filter.single_match().is_none());
             wide == super::MAX_WIDE_FILTERS
         })
     }
 
     /// Returns the only ACL that the filter can match, if it specifies every field.
-    pub(super) fn only(&self) -> Option<Acl> {
+    pub(super) fn single_match(&self) -> Option<Acl> {
         let PatternFilter::Only(pattern) = self.pattern else {
             return None;
         };
@@ -324,8 +324,8 @@ impl AclFilter {
     }
 }
 
-fn matches_optional(declared: Option<&str>, found: &str) -> bool {
-    declared.is_none_or(|declared| declared == found)
+fn matches_optional(declared: Option<&str>, actual: &str) -> bool {
+    declared.is_none_or(|declared| declared == actual)
 }
 
 #[cfg(test)]
@@ -347,16 +347,16 @@ mod tests {
     #[test]
     fn numeric_codes_round_trip() {
         for operation in Operation::ALL {
-            assert_eq!(Operation::from_number(operation.number()), Some(*operation));
+            assert_eq!(Operation::from_code(operation.number()), Some(*operation));
         }
         assert_eq!(Operation::ALL.len(), 14);
-        for none in [-1, 0, 1] {
-            assert_eq!(Operation::from_number(none), None);
-            assert_eq!(ResourceType::from_number(none), None);
-            assert_eq!(Permission::from_number(none), None);
+        for invalid_code in [-1, 0, 1] {
+            assert_eq!(Operation::from_code(invalid_code), None);
+            assert_eq!(ResourceType::from_code(invalid_code), None);
+            assert_eq!(Permission::from_code(invalid_code), None);
         }
-        assert_eq!(PatternType::from_number(2), None, "match is for filters");
-        assert_eq!(ResourceType::from_number(7), Some(ResourceType::User));
+        assert_eq!(PatternType::from_code(2), None, "match is for filters");
+        assert_eq!(ResourceType::from_code(7), Some(ResourceType::User));
     }
 
     #[test]
@@ -369,26 +369,29 @@ mod tests {
             acl("app-one", Prefixed),
             acl("other", Literal),
         ];
-        let found = |name: Option<&str>, pattern| -> Vec<usize> {
+        let matching = |name: Option<&str>, pattern| -> Vec<usize> {
             let filter = AclFilter {
                 name: name.map(str::to_owned),
                 pattern,
                 ..AclFilter::ALL
             };
-            let all = rules.iter().enumerate();
-            let found = all.filter(|(_, acl)| filter.matches(acl));
-            found.map(|(at, _)| at).collect()
+            let indexed = rules.iter().enumerate();
+            let matching = indexed.filter(|(_, acl)| filter.matches(acl));
+            matching.map(|(at, _)| at).collect()
         };
-        assert_eq!(found(Some("app-one"), PatternFilter::Any), [0, 3]);
-        assert_eq!(found(Some("app-one"), PatternFilter::Match), [0, 1, 2, 3]);
-        assert_eq!(found(Some("app-one"), PatternFilter::Only(Literal)), [0]);
-        assert_eq!(found(Some("*"), PatternFilter::Only(Literal)), [1]);
-        assert_eq!(found(None, PatternFilter::Only(Prefixed)), [2, 3]);
-        assert_eq!(found(None, PatternFilter::Match), [0, 1, 2, 3, 4]);
+        assert_eq!(matching(Some("app-one"), PatternFilter::Any), [0, 3]);
+        assert_eq!(
+            matching(Some("app-one"), PatternFilter::Match),
+            [0, 1, 2, 3]
+        );
+        assert_eq!(matching(Some("app-one"), PatternFilter::Only(Literal)), [0]);
+        assert_eq!(matching(Some("*"), PatternFilter::Only(Literal)), [1]);
+        assert_eq!(matching(None, PatternFilter::Only(Prefixed)), [2, 3]);
+        assert_eq!(matching(None, PatternFilter::Match), [0, 1, 2, 3, 4]);
         for rule in &rules {
-            let exactly = AclFilter::exactly(rule);
-            assert_eq!(exactly.only().as_ref(), Some(rule));
-            assert_eq!(rules.iter().filter(|acl| exactly.matches(acl)).count(), 1);
+            let exact = AclFilter::exact(rule);
+            assert_eq!(exact.single_match().as_ref(), Some(rule));
+            assert_eq!(rules.iter().filter(|acl| exact.matches(acl)).count(), 1);
         }
         let of_all = AclFilter {
             operation: Some(Operation::All),
@@ -399,12 +402,12 @@ mod tests {
 
     #[test]
     fn invalid_acls_are_rejected() {
-        let good = acl("orders", PatternType::Literal);
-        assert_eq!(good.check(), Ok(()));
+        let valid = acl("orders", PatternType::Literal);
+        assert_eq!(valid.check(), Ok(()));
         let cluster = Acl {
             resource: ResourceType::Cluster,
             name: Acl::CLUSTER.to_owned(),
-            ..good.clone()
+            ..valid.clone()
         };
         assert_eq!(cluster.check(), Ok(()));
         for bad in [
@@ -412,11 +415,11 @@ mod tests {
             acl(&"x".repeat(MAX_ACL_TEXT_LEN + 1), PatternType::Literal),
             Acl {
                 principal: "alice".to_owned(),
-                ..good.clone()
+                ..valid.clone()
             },
             Acl {
                 host: String::new(),
-                ..good.clone()
+                ..valid.clone()
             },
             Acl {
                 name: "my-cluster".to_owned(),

@@ -79,7 +79,7 @@ impl ScramMechanism {
 
     /// Returns the mechanism with this code.
     #[must_use]
-    pub const fn from_number(number: i8) -> Option<Self> {
+    pub const fn from_code(number: i8) -> Option<Self> {
         match number {
             1 => Some(Self::Sha256),
             2 => Some(Self::Sha512),

@@ -62,17 +62,18 @@ impl Access {
         image.acls.iter().try_for_each(Acl::check)?;
         let acls: BTreeSet<_> = image.acls.into_iter().map(Arc::new).collect();
         if acls.is_empty() != (image.acls_version == 0) {
-            return impossible("the ACLs and their version are inconsistent");
+            return invalid("the ACLs and their version are inconsistent");
         }
         let mut users = BTreeMap::new();
         for UserImage { name, credentials } in image.users {
             credential::check_user(&name)?;
-            for known in &credentials {
-                known.credential.check(known.mechanism)?;
+            for entry in &credentials {
+                entry.credential.check(entry.mechanism)?;
             }
-            let is_sorted = credentials.is_sorted_by(|one, next| one.mechanism < next.mechanism);
+            let is_sorted =
+                credentials.is_sorted_by(|previous, next| previous.mechanism < next.mechanism);
             if credentials.is_empty() || !is_sorted {
-                return impossible("a user has no password or a duplicate one");
+                return invalid("a user has no password or a duplicate one");
             }
             users.insert(name.into(), credentials.into());
         }
@@ -81,7 +82,7 @@ impl Access {
             entity.check()?;
             quota::check_values(&values)?;
             if values.is_empty() {
-                return impossible("a quota entity has no quotas");
+                return invalid("a quota entity has no quotas");
             }
             quotas.insert(entity, values);
         }
@@ -109,8 +110,8 @@ impl Access {
         }
         for (name, credentials) in &*self.users {
             bytes(name.as_bytes());
-            for known in &**credentials {
-                bytes(&known.credential.stored_key);
+            for entry in &**credentials {
+                bytes(&entry.credential.stored_key);
             }
         }
         for values in self.quotas.values() {
@@ -122,6 +123,6 @@ impl Access {
     }
 }
 
-fn impossible<T>(what: &str) -> Result<T, Rejection> {
-    reject(ErrorCode::InvalidRequest, what)
+fn invalid<T>(reason: &str) -> Result<T, Rejection> {
+    reject(ErrorCode::InvalidRequest, reason)
 }

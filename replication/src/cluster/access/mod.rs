@@ -90,7 +90,7 @@ impl Cluster {
     #[must_use]
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
         let mut credentials = self.access.credentials(user).iter();
-        let found = credentials.find(|known| known.mechanism == mechanism)?;
+        let found = credentials.find(|entry| entry.mechanism == mechanism)?;
         Some(&found.credential)
     }
 
@@ -107,12 +107,12 @@ impl Cluster {
         add: &[Acl],
     ) -> Result<Applied, Rejection> {
         add.iter().try_for_each(Acl::check)?;
-        check_width(remove)?;
+        check_wide_filters(remove)?;
         let present = &self.access.acls;
-        let found: Vec<Vec<&Arc<Acl>>> = remove.iter().map(|it| self.access.found(it)).collect();
-        check_len(&found)?;
+        let matched: Vec<Vec<&Arc<Acl>>> = remove.iter().map(|it| self.access.found(it)).collect();
+        check_len(&matched)?;
         let mut next = BTreeSet::clone(present);
-        for acl in found.iter().flatten() {
+        for acl in matched.iter().flatten() {
             next.remove(*acl);
         }
         next.extend(add.iter().cloned().map(Arc::new));
@@ -125,7 +125,7 @@ impl Cluster {
         let to_owned = |acls: &Vec<&Arc<Acl>>| acls.iter().map(|acl| Acl::clone(acl)).collect();
         let response = match remove.is_empty() {
             true => CommandResult::Done,
-            false => CommandResult::AclsRemoved(found.iter().map(to_owned).collect()),
+            false => CommandResult::AclsRemoved(matched.iter().map(to_owned).collect()),
         };
         if next == **present {
             let changes = Vec::new();
@@ -149,7 +149,7 @@ impl Cluster {
         let present = self.access.credentials(name);
         let mut next: BTreeMap<ScramMechanism, ScramCredential> = present
             .iter()
-            .map(|known| (known.mechanism, known.credential.clone()))
+            .map(|entry| (entry.mechanism, entry.credential.clone()))
             .collect();
         for CredentialChange {
             mechanism,
@@ -243,24 +243,26 @@ impl Cluster {
 
 impl Access {
     /// Returns the changes from this state to a later one.
-    pub(super) fn changes_to(&self, later: &Self) -> Vec<Changed> {
+    pub(super) fn changes_to(&self, newer: &Self) -> Vec<Changed> {
         let mut changes = Vec::new();
-        if self.acls != later.acls {
+        if self.acls != newer.acls {
             changes.push(Changed::Acls);
         }
-        let users = differences(&self.users, &later.users);
+        let users = differences(&self.users, &newer.users);
         changes.extend(users.map(|name| Changed::User(name.to_string())));
-        let quotas = differences(&self.quotas, &later.quotas);
+        let quotas = differences(&self.quotas, &newer.quotas);
         changes.extend(quotas.cloned().map(Changed::Quotas));
         changes
     }
 
     fn credentials(&self, user: &str) -> &[UserCredential] {
-        self.users.get(user).map_or(&[], |known| &**known)
+        self.users
+            .get(user)
+            .map_or(&[], |credentials| &**credentials)
     }
 
     fn found(&self, filter: &AclFilter) -> Vec<&Arc<Acl>> {
-        match filter.only() {
+        match filter.single_match() {
             Some(acl) => self.acls.get(&acl).into_iter().collect(),
             None => self.acls.iter().filter(|acl| filter.matches(acl)).collect(),
         }
@@ -269,20 +271,22 @@ impl Access {
 
 /// Returns the keys whose values differ or that are in only one of the maps.
 fn differences<'a, K: Ord, V: PartialEq>(
-    one: &'a Arc<BTreeMap<K, V>>,
+    before: &'a Arc<BTreeMap<K, V>>,
     other: &'a Arc<BTreeMap<K, V>>,
 ) -> impl Iterator<Item = &'a K> {
-    let is_same = Arc::ptr_eq(one, other);
-    let gone = one.keys().filter(|key| !other.contains_key(key));
+    let is_same = Arc::ptr_eq(before, other);
+    let removed = before.keys().filter(|key| !other.contains_key(key));
     let changed = other
         .iter()
-        .filter(|(key, value)| one.get(key) != Some(value));
-    let all = gone.chain(changed.map(|(key, _)| key));
-    all.take_while(move |_| !is_same)
+        .filter(|(key, value)| before.get(key) != Some(value));
+    let keys = removed.chain(changed.map(|(key, _)| key));
+    keys.take_while(move |_| !is_same)
 }
 
-fn check_width(filters: &[AclFilter]) -> Result<(), Rejection> {
-    let wide = filters.iter().filter(|filter| filter.only().is_none());
+fn check_wide_filters(filters: &[AclFilter]) -> Result<(), Rejection> {
+    let wide = filters
+        .iter()
+        .filter(|filter| filter.single_match().is_none());
     match wide.count() <= MAX_WIDE_FILTERS {
         true => Ok(()),
         false => reject(
@@ -294,8 +298,8 @@ fn check_width(filters: &[AclFilter]) -> Result<(), Rejection> {
     }
 }
 
-fn check_len(found: &[Vec<&Arc<Acl>>]) -> Result<(), Rejection> {
-    let rules = found.iter().flatten();
+fn check_len(matched: &[Vec<&Arc<Acl>>]) -> Result<(), Rejection> {
+    let rules = matched.iter().flatten();
     let len: usize = rules.map(|acl| ACL_LEN + acl.text_len()).sum();
     match len <= MAX_REMOVED_LEN {
         true => Ok(()),

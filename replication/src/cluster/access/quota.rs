@@ -122,10 +122,10 @@ impl QuotaEntity {
 
 /// Checks that the quotas are sorted by key, unique and have valid amounts.
 pub(super) fn check_values(values: &[QuotaValue]) -> Result<(), Rejection> {
-    let is_sorted = values.is_sorted_by(|one, next| one.key < next.key);
+    let is_sorted = values.is_sorted_by(|previous, next| previous.key < next.key);
     let is_legal = |value: &QuotaValue| {
-        let is_named = (1..=MAX_NAME_LEN).contains(&value.key.len());
-        is_named && QuotaAmount::new(value.amount.get()).is_some()
+        let has_valid_key = (1..=MAX_NAME_LEN).contains(&value.key.len());
+        has_valid_key && QuotaAmount::new(value.amount.get()).is_some()
     };
     match is_sorted && values.len() <= MAX_OVERRIDES && values.iter().all(is_legal) {
         true => Ok(()),

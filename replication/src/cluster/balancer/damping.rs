@@ -18,7 +18,7 @@ const RESET_MS: i64 = 3 * MAX_DELAY_MS;
 const MAX_CORRECTION_MS: i64 = 600_000;
 
 /// Moves that lower no peak by this factor may be due to noise, and need confirmation.
-const CLEAR_GAIN: f64 = 1.15;
+const SIGNIFICANT_GAIN: f64 = 1.15;
 
 /// Such moves are confirmed once every round of this many windows has found some.
 const CONFIRMATION_WINDOWS: u64 = 10;
@@ -70,7 +70,7 @@ impl Damping {
     pub(super) fn confirm(&mut self, now: Timestamp, gain: Option<f64>, window_ms: u64) -> u64 {
         self.proposed_since = gain.and(self.proposed_since.or(Some(now)));
         match (self.proposed_since, gain) {
-            (Some(since), Some(gain)) if gain < CLEAR_GAIN && self.correction.is_empty() => {
+            (Some(since), Some(gain)) if gain < SIGNIFICANT_GAIN && self.correction.is_empty() => {
                 let quiet_ms = self.last_correction.map_or(0, |it| since.0.abs_diff(it.0));
                 let required_ms = window_ms
                     .saturating_mul(CONFIRMATION_WINDOWS)

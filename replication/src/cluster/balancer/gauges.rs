@@ -46,7 +46,7 @@ pub(super) struct Gauge {
 /// For each broker, the gauges of `Clients`, `Writes` and every shard. The indexes are stable while
 /// the brokers and their core counts are.
 pub(super) struct Gauges {
-    pub(super) all: Vec<Gauge>,
+    pub(super) entries: Vec<Gauge>,
     first: Vec<usize>,
     shards: Vec<ShardCount>,
 }
@@ -76,16 +76,16 @@ impl Gauges {
     ) -> Self {
         let shards = nodes.iter().map(|it| it.shards).collect();
         let mut gauges = Self {
-            all: Vec::new(),
+            entries: Vec::new(),
             first: Vec::new(),
             shards,
         };
         for (node, shards) in gauges.shards.iter().enumerate() {
-            gauges.first.push(gauges.all.len());
+            gauges.first.push(gauges.entries.len());
             let metrics = [Metric::Clients, Metric::Writes]
                 .into_iter()
                 .chain((0..shards.get()).map(|_| Metric::Shard));
-            gauges.all.extend(metrics.map(|metric| Gauge {
+            gauges.entries.extend(metrics.map(|metric| Gauge {
                 metric,
                 node,
                 rate: 0.0,
@@ -102,7 +102,7 @@ impl Gauges {
                 };
                 for node in placement.replicas.iter().take(count) {
                     let index = gauges.index(metric, *node, placement);
-                    gauges.all[index].rate += rate.of(metric);
+                    gauges.entries[index].rate += rate.of(metric);
                 }
             }
         }
@@ -110,11 +110,11 @@ impl Gauges {
         let all_cores: f64 = nodes.iter().filter(|it| it.is_available).map(cores).sum();
         for metric in METRICS {
             let counted = gauges
-                .all
+                .entries
                 .iter()
                 .filter(|it| it.metric == metric && nodes[it.node].is_available);
             let mean = (counted.map(|it| it.rate).sum::<f64>() / all_cores.max(1.0)).max(MIN_SHARE);
-            for gauge in gauges.all.iter_mut().filter(|it| it.metric == metric) {
+            for gauge in gauges.entries.iter_mut().filter(|it| it.metric == metric) {
                 gauge.share = match metric {
                     Metric::Shard => mean * SHARD_SLACK,
                     Metric::Clients | Metric::Writes => mean * cores(&nodes[gauge.node]),
@@ -127,20 +127,20 @@ impl Gauges {
     pub(super) fn apply(&mut self, placement: &Placement<'_>, change: Change) {
         for metric in METRICS {
             for (index, rate) in self.deltas(metric, placement, change) {
-                self.all[index].rate += rate;
+                self.entries[index].rate += rate;
             }
         }
     }
 
     /// Returns a broker's gauge of `Clients` or `Writes`.
     pub(super) fn of_broker(&self, metric: Metric, node: usize) -> &Gauge {
-        &self.all[self.first[node] + metric as usize]
+        &self.entries[self.first[node] + metric as usize]
     }
 
     /// Returns the highest load of each metric.
     pub(super) fn peaks(&self) -> [f64; 3] {
         METRICS.map(|metric| {
-            self.all
+            self.entries
                 .iter()
                 .filter(|it| it.metric == metric)
                 .map(Gauge::load)
@@ -149,7 +149,7 @@ impl Gauges {
     }
 
     pub(super) fn overloaded(&self) -> impl Iterator<Item = usize> {
-        (0..self.all.len()).filter(|it| self.all[*it].load() > TRIGGER)
+        (0..self.entries.len()).filter(|it| self.entries[*it].load() > TRIGGER)
     }
 
     /// Returns whether a partition has noticeable traffic on a busy preferred leader.
@@ -197,7 +197,7 @@ impl Layout<'_> {
         changes: &[Change],
         observed: Option<usize>,
     ) -> Effect {
-        self.spend(changes.len());
+        self.spend_budget(changes.len());
         let mut deltas = [[(0, 0.0); 2]; 2];
         for (slot, change) in deltas.iter_mut().zip(changes) {
             *slot = self
@@ -206,7 +206,7 @@ impl Layout<'_> {
         }
         let (deltas, mut effect) = (deltas[..changes.len()].as_flattened(), Effect::default());
         for (index, _) in deltas {
-            let gauge = &self.gauges.all[*index];
+            let gauge = &self.gauges.entries[*index];
             let net = deltas
                 .iter()
                 .filter(|it| it.0 == *index)

@@ -39,7 +39,7 @@ pub(super) struct Node<'a> {
     pub(super) report: Option<&'a LoadReport>,
     /// Whether it is active, healthy and uncordoned, and has reported its load.
     pub(super) is_available: bool,
-    pub(super) takes_replicas: bool,
+    pub(super) accepts_replicas: bool,
     pub(super) replicas: BTreeSet<usize>,
     pub(super) leaders: BTreeSet<usize>,
     /// The space that running and planned copies will take, and that they will free.
@@ -92,7 +92,7 @@ impl<'a> Node<'a> {
             shards: ShardCount::new(broker.shards.max(1)).expect("the count is not zero"),
             report,
             is_available,
-            takes_replicas: is_available && cluster.takes_replicas(id),
+            accepts_replicas: is_available && cluster.accepts_replicas(id),
             replicas: BTreeSet::new(),
             leaders: BTreeSet::new(),
             incoming: 0.0,
@@ -136,7 +136,7 @@ impl<'a> Layout<'a> {
                     let node = &mut nodes[index];
                     if !current.in_sync.contains(id) {
                         // Without a report from the ISR, this replica may grow to any size.
-                        node.takes_replicas &= current
+                        node.accepts_replicas &= current
                             .in_sync
                             .iter()
                             .any(|it| sample.report(*it).is_some());
@@ -220,7 +220,7 @@ impl<'a> Layout<'a> {
         self.budget.get() > 0 && self.changed.len() + 2 <= MAX_PLANNED_MOVES
     }
 
-    pub(super) fn spend(&self, candidates: usize) {
+    pub(super) fn spend_budget(&self, candidates: usize) {
         self.budget
             .set(self.budget.get().saturating_sub(candidates));
     }
@@ -228,18 +228,19 @@ impl<'a> Layout<'a> {
     /// Returns the brokers that can receive replicas, lowest `key` first.
     pub(super) fn targets(&self, key: impl Fn(usize) -> f64) -> Vec<usize> {
         let mut targets: Vec<_> = (0..self.nodes.len())
-            .filter(|it| self.nodes[*it].takes_replicas)
+            .filter(|it| self.nodes[*it].accepts_replicas)
             .collect();
         targets.sort_by(|a, b| {
-            key(*a)
-                .total_cmp(&key(*b))
-                .then_with(|| self.fill(*a).total_cmp(&self.fill(*b)))
+            key(*a).total_cmp(&key(*b)).then_with(|| {
+                self.replicas_per_core(*a)
+                    .total_cmp(&self.replicas_per_core(*b))
+            })
         });
         targets
     }
 
     /// Returns a broker's replicas per core.
-    pub(super) fn fill(&self, node: usize) -> f64 {
+    pub(super) fn replicas_per_core(&self, node: usize) -> f64 {
         self.nodes[node].per_core(self.nodes[node].replicas.len())
     }
 
@@ -247,16 +248,16 @@ impl<'a> Layout<'a> {
     pub(super) fn topic_count(&self, node: usize, placement: usize) -> usize {
         let topic = self.topics[self.placements[placement].topic].clone();
         let count = self.nodes[node].replicas.range(topic).count();
-        self.spend(count / 16);
+        self.spend_budget(count / 16);
         count
     }
 
     /// Returns whether a copy respects racks and disk space.
     pub(super) fn can_copy(&self, index: usize, Route { from, to }: Route) -> bool {
-        self.spend(1);
+        self.spend_budget(1);
         let placement = &self.placements[index];
         placement.is_movable
-            && self.nodes[to].takes_replicas
+            && self.nodes[to].accepts_replicas
             && !placement.is_copied
             && !placement.replicas.contains(&to)
             && self.rack_peers(index, from, to) <= self.rack_peers(index, from, from)
@@ -266,11 +267,11 @@ impl<'a> Layout<'a> {
     /// Counts the replicas, except that on `leaving`, in the rack of `node`.
     pub(super) fn rack_peers(&self, placement: usize, leaving: usize, node: usize) -> usize {
         let rack = &self.nodes[node].broker.rack;
-        let staying = self.placements[placement]
+        let remaining = self.placements[placement]
             .replicas
             .iter()
             .filter(|it| **it != leaving);
-        staying
+        remaining
             .filter(|it| rack.is_some() && self.nodes[**it].broker.rack == *rack)
             .count()
     }

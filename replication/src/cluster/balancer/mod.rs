@@ -108,7 +108,7 @@ impl Balancer {
                 .filter(|it| cluster.topic(*it).is_none())
                 .collect(),
         };
-        let lasting = self.lasting_overloads(&layout, &mut plan);
+        let sustained = self.sustained_overloads(&layout, &mut plan);
         if !sample.settings.replicas {
             plan.blockers.insert(Blocker::Disabled);
         }
@@ -117,7 +117,7 @@ impl Balancer {
         } else if self.previous.is_none() {
             plan.blockers.insert(Blocker::Measuring);
         } else if plan.moves.is_empty() {
-            plan.moves = self.optional_moves(&mut layout, &lasting, &mut plan.blockers);
+            plan.moves = self.optional_moves(&mut layout, &sustained, &mut plan.blockers);
         }
         let full = layout.nodes.iter().filter(|it| it.lacks_space.get());
         plan.blockers
@@ -173,7 +173,7 @@ impl Balancer {
         }
     }
 
-    fn lasting_overloads(&mut self, layout: &Layout<'_>, plan: &mut Plan) -> Overloads {
+    fn sustained_overloads(&mut self, layout: &Layout<'_>, plan: &mut Plan) -> Overloads {
         let sample = layout.sample;
         let recent = Gauges::new(&layout.nodes, &layout.placements, |it| {
             self.recent.of(it.log)
@@ -184,22 +184,22 @@ impl Balancer {
             recent.overloaded().next().is_some(),
         );
         let delay_ms = self.damping.delay_ms(sample.settings.window_ms);
-        let (lasting, brief): (Overloads, Overloads) = self
+        let (sustained, transient): (Overloads, Overloads) = self
             .damping
             .overloads(sample.at)
             .partition(|(_, ms)| *ms >= delay_ms && !self.damping.is_backing_off(sample.at));
-        if !brief.is_empty() {
+        if !transient.is_empty() {
             plan.blockers.insert(Blocker::Waiting {
                 seconds: delay_ms.unsigned_abs() / 1000,
             });
         }
-        lasting
+        sustained
     }
 
     fn optional_moves(
         &mut self,
         layout: &mut Layout<'_>,
-        lasting: &Overloads,
+        sustained: &Overloads,
         blockers: &mut BTreeSet<Blocker>,
     ) -> Vec<Move> {
         let (sample, cluster) = (layout.sample, &layout.sample.cluster);
@@ -217,7 +217,7 @@ impl Balancer {
         }
         let mut moves: Vec<_> = layout.moves().collect();
         if sample.unreported().next().is_none() {
-            match self.correct_traffic(layout, lasting) {
+            match self.correct_traffic(layout, sustained) {
                 Ok(()) => moves = layout.moves().collect(),
                 Err(waiting) => blockers.extend([waiting]),
             }
@@ -234,7 +234,7 @@ impl Balancer {
                         }),
                 );
         }
-        if moves.is_empty() && cluster.moving() == 0 {
+        if moves.is_empty() && cluster.active_reassignments() == 0 {
             self.spreading.clear();
             self.damping.complete(sample.at);
             self.settled_at = Some(cluster.applied());
@@ -246,10 +246,10 @@ impl Balancer {
     fn correct_traffic(
         &mut self,
         layout: &mut Layout<'_>,
-        lasting: &Overloads,
+        sustained: &Overloads,
     ) -> Result<(), Blocker> {
         let (sample, before) = (layout.sample, layout.gauges.peaks());
-        let relieved = layout.even_traffic(lasting, &self.damping.correction);
+        let relieved = layout.balance_traffic(sustained, &self.damping.correction);
         let gains = before
             .into_iter()
             .zip(layout.gauges.peaks())

@@ -135,16 +135,18 @@ impl Move {
     #[must_use]
     pub fn is_valid(&self, cluster: &Cluster) -> bool {
         let is_ready = |it| {
-            cluster.is_active(it) && cluster.takes_replicas(it) && cluster.disk_fault(it).is_none()
+            cluster.is_active(it)
+                && cluster.accepts_replicas(it)
+                && cluster.disk_fault(it).is_none()
         };
         let is_cordoned = |id: &BrokerId| cluster.broker(*id).is_some_and(|it| it.cordoned);
-        let is_wanted = match self.reason {
+        let is_needed = match self.reason {
             Reason::Decommission => self.from.iter().any(is_cordoned),
             Reason::Cancellation | Reason::InternalTopic => true,
             _ => !cluster.is_pinned(self.log.topic) && cluster.throttled_topics().next().is_none(),
         };
         let partition = cluster.partition(self.log);
-        is_wanted
+        is_needed
             && partition.is_some_and(|it| it.partition_epoch == self.epoch)
             && self.added().all(is_ready)
     }

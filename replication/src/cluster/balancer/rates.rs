@@ -29,10 +29,10 @@ impl Rate {
 
 impl Rates {
     /// Returns the rates between two samples. A counter that was reset contributes nothing.
-    pub(super) fn between(earlier: &Sample, later: &Sample) -> Self {
-        let seconds = (later.at.0 - earlier.at.0).max(1) as f64 / 1000.0;
+    pub(super) fn between(earlier: &Sample, newer: &Sample) -> Self {
+        let seconds = (newer.at.0 - earlier.at.0).max(1) as f64 / 1000.0;
         let mut rates = Self::default();
-        for (broker, response) in &later.responses {
+        for (broker, response) in &newer.responses {
             let previous = earlier.responses.get(broker).and_then(LoadResponse::report);
             let (Some(previous), Some(report)) = (previous, response.report()) else {
                 continue;
@@ -48,12 +48,12 @@ impl Rates {
                 let rate = rates.0.entry(replica.log).or_default();
                 rate.produced += replica.produced.saturating_sub(before.produced) as f64 / seconds;
                 // Reads from a follower do not move with the leadership.
-                let leads = |it: &Sample| {
+                let is_leader = |it: &Sample| {
                     it.cluster
                         .partition(replica.log)
                         .is_some_and(|it| it.leader == Some(*broker))
                 };
-                if leads(later) || leads(earlier) {
+                if is_leader(newer) || is_leader(earlier) {
                     rate.consumed +=
                         replica.consumed.saturating_sub(before.consumed) as f64 / seconds;
                 }

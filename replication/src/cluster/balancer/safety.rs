@@ -25,12 +25,16 @@ impl Layout<'_> {
         let mut reserve = |log, broker| self.reserve(log, broker);
         if targets.is_empty() {
             (targets, reason) = (
-                cluster.drains(MAX_PLANNED_MOVES, &mut reserve),
+                cluster.drain_moves(MAX_PLANNED_MOVES, &mut reserve),
                 Reason::Decommission,
             );
         }
         if targets.is_empty() {
-            targets = cluster.widenings(sample.internal_replicas, MAX_PLANNED_MOVES, &mut reserve);
+            targets = cluster.internal_topic_expansions(
+                sample.internal_replicas,
+                MAX_PLANNED_MOVES,
+                &mut reserve,
+            );
             reason = Reason::InternalTopic;
         }
         targets
@@ -82,7 +86,7 @@ impl Layout<'_> {
                 if excess(&self.nodes[from], FILL_LIMIT) <= 0.0 || !self.has_budget() {
                     break;
                 }
-                self.spend(self.nodes.len());
+                self.spend_budget(self.nodes.len());
                 let targets = self
                     .targets(|it| excess(&self.nodes[it], FILL_LIMIT) + self.nodes[it].incoming);
                 let mut routes = targets.into_iter().map(|to| Route { from, to });

@@ -69,10 +69,11 @@ impl LoadReport {
                 .iter()
                 .filter(|(_, low)| is_full || high - low > DIRECTORY_TOLERANCE);
             targets.find_map(|(target, low)| {
-                let narrows = |bytes| source.fraction(bytes) + target.fraction(bytes) <= high - low;
+                let narrows_gap =
+                    |bytes| source.fraction(bytes) + target.fraction(bytes) <= high - low;
                 let replica = replicas(source.index)
                     .filter(|it| it.bytes > 0 && footprint(it.bytes) <= target.headroom(FILL_LIMIT))
-                    .filter(|it| (is_full || narrows(it.bytes)) && is_movable(it.log))
+                    .filter(|it| (is_full || narrows_gap(it.bytes)) && is_movable(it.log))
                     .max_by_key(|it| it.bytes)?;
                 Some(DirectoryMove {
                     log: replica.log,

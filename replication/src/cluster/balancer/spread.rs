@@ -68,7 +68,9 @@ impl Layout<'_> {
                 let from = replicas[0];
                 let best = replicas
                     .iter()
-                    .filter(|it| counts[*it].beside(log) + 2 <= counts[&from].beside(log))
+                    .filter(|it| {
+                        counts[*it].count_on_shard(log) + 2 <= counts[&from].count_on_shard(log)
+                    })
                     .map(|&leader| Change {
                         placement,
                         copy: None,
@@ -87,11 +89,11 @@ impl Layout<'_> {
 
     /// Returns whether a copy leaves the topic within the tolerance on its two brokers.
     pub(super) fn keeps_spread(&self, placement: usize, Route { from, to }: Route) -> bool {
-        let (gained, left) = (
+        let (target_count, source_count) = (
             self.topic_count(to, placement) + 1,
             self.topic_count(from, placement) - 1,
         );
-        self.surplus(to, gained) < self.threshold(from, left, false)
+        self.surplus(to, target_count) < self.threshold(from, source_count, false)
     }
 
     fn spread(&mut self, scope: Scope, range: Range<usize>, started: &BTreeSet<Scope>) {
@@ -152,12 +154,13 @@ impl Layout<'_> {
         let threshold =
             |node: usize| self.threshold(node, spread.replicas[node], spread.has_started);
         let mut sources: Vec<_> = (0..self.nodes.len())
-            .filter(|it| spread.replicas[*it] > 1 && self.nodes[*it].takes_replicas)
+            .filter(|it| spread.replicas[*it] > 1 && self.nodes[*it].accepts_replicas)
             .collect();
         sources.sort_by(|a, b| {
-            surplus(*b)
-                .total_cmp(&surplus(*a))
-                .then_with(|| self.fill(*b).total_cmp(&self.fill(*a)))
+            surplus(*b).total_cmp(&surplus(*a)).then_with(|| {
+                self.replicas_per_core(*b)
+                    .total_cmp(&self.replicas_per_core(*a))
+            })
         });
         if sources.is_empty() || !self.has_budget() {
             return None;
@@ -204,18 +207,19 @@ impl Layout<'_> {
             })
         };
         let desired = spread.mean_bytes * (spread.replicas[to] + 1) as f64 - spread.bytes[to];
-        let misfit = |it: &Change| (self.placements[it.placement].bytes as f64 - desired).abs();
-        let held = self.nodes[from]
+        let size_error = |it: &Change| (self.placements[it.placement].bytes as f64 - desired).abs();
+        let hosted = self.nodes[from]
             .replicas
             .range(spread.range.clone())
             .copied();
-        held.take_while(|_| self.has_budget())
+        hosted
+            .take_while(|_| self.has_budget())
             .filter(|it| {
                 self.can_copy(*it, route) && (spread.scope != Scope::Cluster || suits_topic(*it))
             })
             .filter_map(with_leader)
             .take(CHOICES)
-            .min_by(|a, b| misfit(a).total_cmp(&misfit(b)))
+            .min_by(|a, b| size_error(a).total_cmp(&size_error(b)))
     }
 
     /// Returns the replicas per core that a broker keeps if it gives one away.
@@ -248,6 +252,9 @@ impl Layout<'_> {
             }
             counts.get_mut(&placement.replicas[0])?.add(placement.log);
         }
-        counts.values().all(|it| it.busiest() > 0).then_some(counts)
+        counts
+            .values()
+            .all(|it| it.max_count() > 0)
+            .then_some(counts)
     }
 }

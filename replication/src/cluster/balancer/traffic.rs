@@ -21,14 +21,14 @@ const PAYBACK: f64 = 100.0;
 const MIN_COPY_RATE: f64 = 0.25;
 
 impl Layout<'_> {
-    /// Relieves the gauges of the current `correction`, and those of `lasting` that the earlier
+    /// Relieves the gauges of the current `correction`, and those of `sustained` that the earlier
     /// goals have left overloaded. Returns the gauges for which it found moves.
-    pub(super) fn even_traffic(
+    pub(super) fn balance_traffic(
         &mut self,
-        lasting: &Overloads,
+        sustained: &Overloads,
         correction: &Overloads,
     ) -> Overloads {
-        let (mut sources, mut relieved) = (lasting.clone(), Overloads::new());
+        let (mut sources, mut relieved) = (sustained.clone(), Overloads::new());
         sources.extend(correction);
         self.ceiling = TARGET;
         for metric in METRICS {
@@ -41,7 +41,7 @@ impl Layout<'_> {
             self.start_goal();
             let mut exhausted = BTreeSet::new();
             while self.has_budget() {
-                let gauges = &self.gauges.all;
+                let gauges = &self.gauges.entries;
                 let limit = |it: &usize| {
                     if correction.contains_key(it) || relieved.contains_key(it) {
                         TARGET
@@ -59,7 +59,7 @@ impl Layout<'_> {
                 else {
                     break;
                 };
-                self.spend(sources.len());
+                self.spend_budget(sources.len());
                 let Some(changes) = self.next_step(source, duration_ms) else {
                     exhausted.insert(source);
                     continue;
@@ -75,7 +75,7 @@ impl Layout<'_> {
                 }
                 // A gauge that this step overloads passes the load on without a delay.
                 for [_, (raised, rate)] in deltas {
-                    if rate > 0.0 && self.gauges.all[raised].load() > TRIGGER {
+                    if rate > 0.0 && self.gauges.entries[raised].load() > TRIGGER {
                         sources.entry(raised).or_insert(duration_ms);
                         relieved.entry(raised).or_insert(duration_ms);
                     }
@@ -110,7 +110,7 @@ impl Layout<'_> {
     }
 
     fn next_step(&self, source: usize, duration_ms: i64) -> Option<Vec<Change>> {
-        match self.gauges.all[source].metric {
+        match self.gauges.entries[source].metric {
             Metric::Clients => self
                 .leader_step(source)
                 .or_else(|| self.copy_step(source, duration_ms)),
@@ -120,32 +120,36 @@ impl Layout<'_> {
     }
 
     fn leader_step(&self, source: usize) -> Option<Vec<Change>> {
-        let gauge = &self.gauges.all[source];
+        let gauge = &self.gauges.entries[source];
         let is_on_source = |it: &Change| {
             self.gauges
                 .index(gauge.metric, gauge.node, &self.placements[it.placement])
                 == source
         };
         let mut moves: Vec<_> = self.leader_moves(gauge.node).filter(is_on_source).collect();
-        self.best(source, moves.iter().map(|it| [*it])).or_else(|| {
-            let rate = |it: &Change| self.placements[it.placement].rate.of(gauge.metric);
-            moves.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
-            let firsts = moves.iter().take(FIRST_MOVES);
-            self.best(
-                source,
-                firsts.flat_map(|first| {
-                    self.leader_moves(first.leader)
-                        .map(|second| [*first, second])
-                }),
-            )
-        })
+        self.best_step(source, moves.iter().map(|it| [*it]))
+            .or_else(|| {
+                let rate = |it: &Change| self.placements[it.placement].rate.of(gauge.metric);
+                moves.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
+                let first_moves = moves.iter().take(FIRST_MOVES);
+                self.best_step(
+                    source,
+                    first_moves.flat_map(|first| {
+                        self.leader_moves(first.leader)
+                            .map(|second| [*first, second])
+                    }),
+                )
+            })
     }
 
     fn leader_moves(&self, node: usize) -> impl Iterator<Item = Change> {
-        let led = &self.nodes[node].leaders;
-        self.spend(led.len());
-        let led = led.iter().map(|index| (*index, &self.placements[*index]));
-        led.filter(|(_, it)| it.is_movable && it.rate.of(Metric::Clients) > 0.0)
+        let leaderships = &self.nodes[node].leaders;
+        self.spend_budget(leaderships.len());
+        let leaderships = leaderships
+            .iter()
+            .map(|index| (*index, &self.placements[*index]));
+        leaderships
+            .filter(|(_, it)| it.is_movable && it.rate.of(Metric::Clients) > 0.0)
             .flat_map(|(placement, it)| {
                 it.replicas[1..].iter().map(move |&leader| Change {
                     placement,
@@ -157,7 +161,10 @@ impl Layout<'_> {
 
     /// Copies one replica or, where that would unbalance its topic, exchanges two.
     fn copy_step(&self, source: usize, duration_ms: i64) -> Option<Vec<Change>> {
-        let (metric, from) = (self.gauges.all[source].metric, self.gauges.all[source].node);
+        let (metric, from) = (
+            self.gauges.entries[source].metric,
+            self.gauges.entries[source].node,
+        );
         let rate = |index: usize| self.placements[index].rate.of(metric);
         let pays_for = |busy: usize, copied: usize| {
             (self.placements[copied].bytes as f64)
@@ -168,7 +175,7 @@ impl Layout<'_> {
             Metric::Clients | Metric::Shard => &self.nodes[from].leaders,
         };
         // Nearly idle partitions are not worth a copy.
-        let min_rate = self.gauges.all[source].rate / held.len() as f64 * MIN_COPY_RATE;
+        let min_rate = self.gauges.entries[source].rate / held.len() as f64 * MIN_COPY_RATE;
         let candidates: Vec<usize> = held
             .iter()
             .copied()
@@ -179,7 +186,7 @@ impl Layout<'_> {
             .into_iter()
             .take_while(|_| self.has_budget())
             .find_map(|to| {
-                let (route, back) = (Route { from, to }, Route { from: to, to: from });
+                let (route, reverse) = (Route { from, to }, Route { from: to, to: from });
                 let mut allowed = candidates.clone();
                 allowed.retain(|it| self.can_copy(*it, route));
                 let topics =
@@ -187,7 +194,7 @@ impl Layout<'_> {
                 let singles = topics
                     .filter(|it| self.keeps_spread(it[0], route))
                     .flatten();
-                if let Some(step) = self.best(
+                if let Some(step) = self.best_step(
                     source,
                     singles
                         .flat_map(|it| self.copies(*it, route))
@@ -201,35 +208,35 @@ impl Layout<'_> {
                     let topic = self.topics[self.placements[busy].topic].clone();
                     let others = self.nodes[to].replicas.range(topic).copied();
                     let others = others.filter(|it| {
-                        self.can_copy(*it, back) && rate(*it) < rate(busy) && pays_for(busy, *it)
+                        self.can_copy(*it, reverse) && rate(*it) < rate(busy) && pays_for(busy, *it)
                     });
                     for second in others
                         .take(FIRST_MOVES)
-                        .flat_map(|it| self.copies(it, back))
+                        .flat_map(|it| self.copies(it, reverse))
                     {
                         exchanges.extend(self.copies(busy, route).map(|first| [first, second]));
                     }
                 }
-                self.best(source, exchanges.into_iter())
+                self.best_step(source, exchanges.into_iter())
             })
     }
 
     /// Returns the admissible step that leaves the lowest peak.
-    fn best<const N: usize>(
+    fn best_step<const N: usize>(
         &self,
         source: usize,
         steps: impl Iterator<Item = [Change; N]>,
     ) -> Option<Vec<Change>> {
         let (metric, load) = (
-            self.gauges.all[source].metric,
-            self.gauges.all[source].load(),
+            self.gauges.entries[source].metric,
+            self.gauges.entries[source].load(),
         );
         // The noise of a measurement grows with the load.
         let margin: f64 = 0.03 + 0.2 * (load - 1.0);
-        let rated = steps.filter_map(|step| {
+        let scored = steps.filter_map(|step| {
             // Two similar partitions could otherwise trade places whenever their rates cross.
-            let first =
-                self.placements[step[0].placement].rate.of(metric) / self.gauges.all[source].share;
+            let first = self.placements[step[0].placement].rate.of(metric)
+                / self.gauges.entries[source].share;
             let min_relief = first.min(margin) / 2.0;
             let effect = self.effect(metric, &step, Some(source));
             let is_admissible = effect.relief > min_relief
@@ -242,7 +249,7 @@ impl Layout<'_> {
                 )
             })
         });
-        let (_, step) = rated.reduce(|best, it| if it.0 < best.0 { it } else { best })?;
+        let (_, step) = scored.reduce(|best, it| if it.0 < best.0 { it } else { best })?;
         Some(step.to_vec())
     }
 }

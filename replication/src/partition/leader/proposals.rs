@@ -16,7 +16,10 @@ use crate::partition::{
 const LOSSY_LINK_MS: i64 = 15_000;
 
 impl Leader {
-    pub(super) fn stand(&mut self, broker_statuses: BTreeMap<BrokerId, BrokerStatus>) {
+    pub(super) fn set_broker_statuses(
+        &mut self,
+        broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
+    ) {
         for (replica, member) in &mut self.members {
             member.status = broker_statuses.get(replica).copied().or(member.status);
         }
@@ -25,7 +28,7 @@ impl Leader {
 
     /// Applies a newer partition state of this leader epoch. Replicas may have been added or
     /// removed.
-    pub(super) fn assigned(
+    pub(super) fn on_assignment(
         &mut self,
         now: Timestamp,
         assignment: Assignment,
@@ -50,9 +53,9 @@ impl Leader {
         if !state.in_sync.contains(&self.broker) {
             return;
         }
-        let enough = self.enough_in_sync();
+        let had_min_in_sync = self.has_min_in_sync();
         self.in_sync.commit(state);
-        if enough && !self.enough_in_sync() {
+        if had_min_in_sync && !self.has_min_in_sync() {
             effects.push(Effect::FailWaiting);
         }
     }
@@ -61,8 +64,8 @@ impl Leader {
     #[must_use]
     pub fn expansion(&self, now: Timestamp) -> Option<Expansion> {
         let committed = self.in_sync.committed();
-        let everyone = committed.len() > self.members.len();
-        if everyone || self.resigned || !self.in_sync.may_propose(now) {
+        let are_all_in_sync = committed.len() > self.members.len();
+        if are_all_in_sync || self.resigned || !self.in_sync.may_propose(now) {
             return None;
         }
         let min = match is_planted(Planted::JoinBelowEpochStart) {
@@ -78,7 +81,7 @@ impl Leader {
         Expansion::new(self.in_sync.partition_epoch(), joining)
     }
 
-    pub(super) fn propose_joining(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    pub(super) fn propose_expansion(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         if !self.shares_in_sync
             && let Some(expansion) = self.expansion(now)
         {
@@ -94,7 +97,7 @@ impl Leader {
     ) {
         let mut desired = self.in_sync.committed().clone();
         for (replica, member) in &mut self.members {
-            if expansion.adds(*replica) {
+            if expansion.includes(*replica) {
                 // The follower may never have reached the leader's end, and would otherwise leave
                 // again immediately.
                 member.restart_lag(now);
@@ -119,9 +122,9 @@ impl Leader {
         let Some(member) = self.members.get_mut(&follower) else {
             return;
         };
-        let behind = member.behind_since(self.log.ends().durable);
+        let lagging_since = member.lagging_since(self.log.ends().durable);
         // Producers limit their requests in flight, so a short lag already limits their throughput.
-        let is_late = behind.is_some_and(|since| {
+        let is_late = lagging_since.is_some_and(|since| {
             now.0.saturating_sub(since.0) > self.settings.disconnect_timeout_ms
         });
         if is_in_sync && is_late || member.lossy_until.is_some() {
@@ -129,19 +132,19 @@ impl Leader {
         }
     }
 
-    pub(super) fn propose_leaving(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    pub(super) fn propose_shrink(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         for member in self.members.values_mut() {
             member.lossy_until.take_if(|until| *until <= now);
         }
         if !self.in_sync.may_propose(now) {
             return;
         }
-        let mut rest = self.in_sync.committed().clone();
+        let mut remaining = self.in_sync.committed().clone();
         for (replica, _) in self.departures().due().filter(|(_, at)| *at <= now) {
-            rest.remove(&replica);
+            remaining.remove(&replica);
         }
-        if rest.len() < self.in_sync.committed().len() {
-            let id = self.in_sync.propose(rest);
+        if remaining.len() < self.in_sync.committed().len() {
+            let id = self.in_sync.propose(remaining);
             self.send_proposal(id, effects);
         }
     }
@@ -170,7 +173,7 @@ impl Leader {
                 member.map_or(self.broker_epoch, Member::broker_epoch),
             )
         };
-        let desired = self.in_sync.wanted().expect("a proposal is in flight");
+        let desired = self.in_sync.proposed().expect("a proposal is in flight");
         effects.push(Effect::Propose(Proposal {
             id,
             leader_epoch: self.epoch,

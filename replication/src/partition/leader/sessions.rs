@@ -7,7 +7,7 @@ use crate::partition::planted::{Planted, is_planted};
 use crate::partition::{Effect, FollowerMessage, LeaderMessage, Position, SessionId};
 
 impl Leader {
-    pub(super) fn message(
+    pub(super) fn on_message(
         &mut self,
         now: Timestamp,
         from: BrokerId,
@@ -65,13 +65,13 @@ impl Leader {
         session: SessionId,
         position: Position,
     ) -> Result<(), LeaderMessage> {
-        let restarts = self.restart == Some((from, session))
+        let is_restart = self.restart == Some((from, session))
             && self.in_sync.maximal().all(|replica| replica != from);
-        let agreement = match restarts || self.may_lack_tombstones(from, position) {
+        let agreement = match is_restart || self.may_lack_tombstones(from, position) {
             true => Err(LeaderMessage::OutOfRange {
                 log_start: self.log.ends().stored,
             }),
-            false => self.agree(from, position),
+            false => self.check_prefix(from, position),
         };
         let leader_end = self.log.ends().durable;
         let Some(member) = self.members.get_mut(&from) else {
@@ -95,14 +95,14 @@ impl Leader {
     fn may_lack_tombstones(&self, follower: BrokerId, position: Position) -> bool {
         let is_empty = position.end <= position.log_start.max(self.log.ends().stored);
         let member = self.members.get(&follower);
-        let were_kept = member.is_some_and(|it| it.has_fetched() && it.end() <= position.end);
+        let were_retained = member.is_some_and(|it| it.has_fetched() && it.end() <= position.end);
         let is_in_sync = self.in_sync.maximal().any(|replica| replica == follower);
         position.end < self.compacted_end
-            && !(is_empty || were_kept || is_in_sync || is_planted(Planted::MissedTombstones))
+            && !(is_empty || were_retained || is_in_sync || is_planted(Planted::MissedTombstones))
     }
 
     /// Checks that a follower's log at `position` is a prefix of this log.
-    fn agree(&self, follower: BrokerId, position: Position) -> Result<(), LeaderMessage> {
+    fn check_prefix(&self, follower: BrokerId, position: Position) -> Result<(), LeaderMessage> {
         let ends = self.log.ends();
         let out_of_range = LeaderMessage::OutOfRange {
             log_start: ends.stored,
@@ -119,7 +119,7 @@ impl Leader {
                 false => Err(out_of_range),
             };
         };
-        if !self.log.reaches_back_to(last) {
+        if !self.log.has_epoch_at_or_before(last) {
             // The follower's records above this log's start are not from this log. Those below it
             // cannot be verified, because they have been deleted here. In an in-sync follower they
             // are committed, and a reset would take its end below the high watermark.
@@ -135,12 +135,12 @@ impl Leader {
                 }),
             };
         }
-        let found = self.log.end_of_epoch(last);
-        match found.epoch == last && found.start >= position.end {
+        let epoch_end = self.log.end_of_epoch(last);
+        match epoch_end.epoch == last && epoch_end.start >= position.end {
             true => Ok(()),
             false => Err(LeaderMessage::Diverging {
-                epoch: found.epoch,
-                end: found.start,
+                epoch: epoch_end.epoch,
+                end: epoch_end.start,
             }),
         }
     }
@@ -154,7 +154,7 @@ impl Leader {
     ) -> Result<(), LeaderMessage> {
         let ends = self.log.ends();
         let member = self.members.get_mut(&from);
-        let Some(member) = member.filter(|member| member.is_served_in(session)) else {
+        let Some(member) = member.filter(|member| member.is_active_session(session)) else {
             return Ok(());
         };
         if end > ends.streamable {
@@ -162,7 +162,7 @@ impl Leader {
             member.stop(session, now);
             return Err(LeaderMessage::Rejected(ErrorCode::InvalidRequest));
         }
-        member.progressed(end);
+        member.record_progress(end);
         member.reported(ends.durable, now);
         Ok(())
     }

@@ -44,8 +44,8 @@ fn concurrent_conditional_writes_have_one_winner() {
 #[test]
 fn a_missing_root_is_unavailable_until_it_returns() {
     let parent = tempfile::tempdir().unwrap();
-    let [root, away] = ["root", "away"].map(|it| parent.path().join(it));
-    fs::create_dir(&away).unwrap();
+    let [root, moved] = ["root", "away"].map(|it| parent.path().join(it));
+    fs::create_dir(&moved).unwrap();
     let (_threads, store) = open(options(&root));
     // The first outage precedes the probe.
     for key in ["a/b", "a/c"] {
@@ -61,10 +61,10 @@ fn a_missing_root_is_unavailable_until_it_returns() {
             );
         }
         assert!(!root.exists() && store.status().failing_for.is_some());
-        fs::rename(&away, &root).unwrap();
+        fs::rename(&moved, &root).unwrap();
         wait_until(|| store.status().failing_for.is_none());
         put(&store, key, "", Condition::Absent).unwrap();
-        fs::rename(&root, &away).unwrap();
+        fs::rename(&root, &moved).unwrap();
     }
 }
 

@@ -43,9 +43,9 @@ fn each_provider_sends_conditions_and_ranges() {
 
 #[test]
 fn a_store_that_ignores_a_condition_is_rejected() {
-    for (ignores, reason) in [("if-none-match", "twice"), ("if-match", "outdated")] {
+    for (ignored_header, reason) in [("if-none-match", "twice"), ("if-match", "outdated")] {
         let (endpoint, mock) = Mock {
-            ignores,
+            ignores: ignored_header,
             ..Mock::default()
         }
         .start();
@@ -115,7 +115,7 @@ fn errors_name_the_cause_and_no_secret() {
 }
 
 #[test]
-fn rejected_credentials_are_read_again() {
+fn rejected_credentials_are_reloaded() {
     let (endpoint, _) = Mock {
         fails: Some(("=first/", 400, "ExpiredToken")),
         ..Mock::default()

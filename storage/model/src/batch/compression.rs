@@ -68,8 +68,8 @@ impl Compression {
     /// # Errors
     /// [`BatchError::UnknownCompression`].
     pub(crate) fn from_bits(bits: u8) -> Result<Self, BatchError> {
-        let known = Self::ALL.get(usize::from(bits)).copied();
-        known.ok_or(BatchError::UnknownCompression(bits))
+        let compression = Self::ALL.get(usize::from(bits)).copied();
+        compression.ok_or(BatchError::UnknownCompression(bits))
     }
 }
 
@@ -87,10 +87,10 @@ pub struct UnknownCompressionName;
 impl FromStr for Compression {
     type Err = UnknownCompressionName;
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        let known = Self::ALL
+        let codec = Self::ALL
             .into_iter()
             .find(|compression| compression.name() == name);
-        known.ok_or(UnknownCompressionName)
+        codec.ok_or(UnknownCompressionName)
     }
 }
 
@@ -133,7 +133,7 @@ const RETAINED_CAPACITY: usize = 8 << 20;
 
 /// The initial estimate of the compression ratio when the data does not declare its uncompressed
 /// size.
-const GUESSED_RATIO: usize = 4;
+const ESTIMATED_RATIO: usize = 4;
 
 /// Snappy's densest element encodes a 64-byte copy in 3 bytes, so a declared length above this
 /// ratio is invalid.
@@ -248,15 +248,15 @@ impl Decompressor {
     /// Decodes the whole frame in one call, doubling the buffer and retrying until it fits. This
     /// costs at most twice the work and avoids allocating a window.
     fn zstd(&mut self, stored: &[u8], limit: usize) -> Result<(), CompressionError> {
-        let guess = match get_frame_content_size(stored) {
+        let estimate = match get_frame_content_size(stored) {
             Ok(Some(len)) if len > limit as u64 => {
                 return Err(CompressionError::TooLarge { limit });
             }
             // The memory is only reserved; pages beyond the decoded data are never touched.
             Ok(Some(len)) => usize::try_from(len).unwrap_or(limit),
-            Ok(None) | Err(_) => stored.len().saturating_mul(GUESSED_RATIO),
+            Ok(None) | Err(_) => stored.len().saturating_mul(ESTIMATED_RATIO),
         };
-        let mut capacity = guess.max(self.out.capacity()).clamp(1, limit.max(1));
+        let mut capacity = estimate.max(self.out.capacity()).clamp(1, limit.max(1));
         let context = self.zstd.get_or_insert_with(DCtx::create);
         loop {
             self.out.reserve_exact(capacity);
@@ -264,7 +264,7 @@ impl Decompressor {
                 break;
             };
             let reason = get_error_name(code);
-            if reason != ZSTD_NO_ROOM {
+            if reason != ZSTD_BUFFER_TOO_SMALL {
                 return Err(malformed(Compression::Zstd, reason));
             }
             if self.out.capacity() >= limit {
@@ -280,7 +280,7 @@ impl Decompressor {
 }
 
 /// zstd's message for `ZSTD_error_dstSize_tooSmall`.
-const ZSTD_NO_ROOM: &str = "Destination buffer is too small";
+const ZSTD_BUFFER_TOO_SMALL: &str = "Destination buffer is too small";
 
 /// Compresses what `write` writes as a stream, and appends the result to `out`.
 pub(super) fn compress_stream(

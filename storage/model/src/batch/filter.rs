@@ -26,19 +26,19 @@ pub struct BatchFilter {
     scratch: Decompressor,
     compressor: Compressor,
     compressed: Vec<u8>,
-    stays: Vec<bool>,
+    retain_mask: Vec<bool>,
     /// The retained records of the most recently filtered batch.
-    kept: Vec<u8>,
+    retained: Vec<u8>,
     /// The codec of `kept`.
-    kept_as: Compression,
-    kept_count: u32,
+    retained_codec: Compression,
+    retained_count: u32,
     max_timestamp: Timestamp,
 }
 
 impl std::fmt::Debug for BatchFilter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BatchFilter")
-            .field("kept", &self.kept_count)
+            .field("kept", &self.retained_count)
             .finish_non_exhaustive()
     }
 }
@@ -54,39 +54,39 @@ impl BatchFilter {
         batch: RecordBatch<'_>,
         mut select: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
-        self.kept.clear();
-        self.stays.clear();
-        (self.kept_count, self.max_timestamp) = (0, Timestamp::NONE);
-        self.kept_as = Compression::None;
+        self.retained.clear();
+        self.retain_mask.clear();
+        (self.retained_count, self.max_timestamp) = (0, Timestamp::NONE);
+        self.retained_codec = Compression::None;
         let mut records = match batch.records(&mut self.scratch, FILTER_LIMIT) {
             Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
                 return self.filter_parts(batch, select);
             }
             records => records?,
         };
-        select(records.clone(), &mut self.stays)?;
+        select(records.clone(), &mut self.retain_mask)?;
         let count = batch.header().record_count;
         assert!(
-            self.stays.len() == count as usize,
+            self.retain_mask.len() == count as usize,
             "each record is filtered once"
         );
-        if self.stays.iter().all(|stays| *stays) {
+        if self.retain_mask.iter().all(|is_retained| *is_retained) {
             let (kept, removed) = (count, 0);
             return Ok(Filtered { kept, removed });
         }
-        for stays in &self.stays {
-            let ahead = records.ahead();
+        for is_retained in &self.retain_mask {
+            let remaining = records.remaining_bytes();
             let record = records.next().expect("the record was seen by the filter")?;
-            if *stays {
-                let len = ahead.len() - records.ahead().len();
-                self.kept.extend_from_slice(&ahead[..len]);
-                self.kept_count += 1;
+            if *is_retained {
+                let len = remaining.len() - records.remaining_bytes().len();
+                self.retained.extend_from_slice(&remaining[..len]);
+                self.retained_count += 1;
                 self.max_timestamp = self.max_timestamp.max(record.timestamp);
             }
         }
         Ok(Filtered {
-            kept: self.kept_count,
-            removed: count - self.kept_count,
+            kept: self.retained_count,
+            removed: count - self.retained_count,
         })
     }
 
@@ -101,7 +101,7 @@ impl BatchFilter {
         batch: &BatchHeader,
         out: &mut Vec<u8>,
     ) -> Result<BatchHeader, BatchError> {
-        let (record_count, max_timestamp) = (self.kept_count, self.max_timestamp);
+        let (record_count, max_timestamp) = (self.retained_count, self.max_timestamp);
         assert!(
             record_count > 0,
             "an unchanged batch is copied, and a fully removed one becomes an empty frame"
@@ -132,31 +132,33 @@ impl BatchFilter {
         mut evaluate: impl FnMut(Records<'_>, &mut Vec<bool>) -> Result<(), BatchError>,
     ) -> Result<Filtered, BatchError> {
         self.scratch = Decompressor::new();
-        batch.visit_parts(&mut |records| evaluate(records, &mut self.stays))?;
-        self.kept_count = self.stays.iter().map(|it| u32::from(*it)).sum();
+        batch.visit_parts(&mut |records| evaluate(records, &mut self.retain_mask))?;
+        self.retained_count = self.retain_mask.iter().map(|it| u32::from(*it)).sum();
         let (kept, removed) = (
-            self.kept_count,
-            batch.header().record_count - self.kept_count,
+            self.retained_count,
+            batch.header().record_count - self.retained_count,
         );
         if kept == 0 || removed == 0 {
             return Ok(Filtered { kept, removed });
         }
-        self.kept_as = batch.compression();
-        compress_stream(self.kept_as, &mut self.kept, |out| {
+        self.retained_codec = batch.compression();
+        compress_stream(self.retained_codec, &mut self.retained, |out| {
             batch.visit_parts(&mut |mut records| {
                 for position in records.positions() {
-                    let ahead = records.ahead();
+                    let remaining = records.remaining_bytes();
                     let record = records.next().expect("the record was seen by the filter")?;
-                    if self.stays[position as usize] {
+                    if self.retain_mask[position as usize] {
                         self.max_timestamp = self.max_timestamp.max(record.timestamp);
-                        let written = out.write_all(&ahead[..ahead.len() - records.ahead().len()]);
+                        let written = out.write_all(
+                            &remaining[..remaining.len() - records.remaining_bytes().len()],
+                        );
                         written.map_err(|error| malformed(batch.compression(), error))?;
                     }
                 }
                 Ok(())
             })
         })?;
-        match self.kept.len() <= FILTER_LIMIT {
+        match self.retained.len() <= FILTER_LIMIT {
             true => Ok(Filtered { kept, removed }),
             false => Err(CompressionError::TooLarge {
                 limit: FILTER_LIMIT,
@@ -166,15 +168,15 @@ impl BatchFilter {
     }
 
     fn compressed(&mut self, compression: Compression) -> Result<(Compression, &[u8]), BatchError> {
-        if compression == self.kept_as {
-            return Ok((compression, &self.kept));
+        if compression == self.retained_codec {
+            return Ok((compression, &self.retained));
         }
         self.compressed.clear();
         self.compressor
-            .compress(compression, None, &self.kept, &mut self.compressed)?;
-        Ok(match self.compressed.len() < self.kept.len() {
+            .compress(compression, None, &self.retained, &mut self.compressed)?;
+        Ok(match self.compressed.len() < self.retained.len() {
             true => (compression, &self.compressed),
-            false => (Compression::None, &self.kept),
+            false => (Compression::None, &self.retained),
         })
     }
 }
@@ -209,13 +211,13 @@ mod tests {
             let bytes = &frame[FRAME_HEADER_LEN..];
             let batch =
                 RecordBatch::check(&bytes[..BatchHeader::parse(bytes).unwrap().len]).unwrap();
-            let (mut one, mut other) = (Decompressor::new(), Decompressor::new());
-            let whole = batch.unpack(&mut one, FILTER_LIMIT).unwrap();
-            assert_eq!(batch.survey_in_parts(), Ok(whole.survey().unwrap()));
+            let (mut decompressor, mut other) = (Decompressor::new(), Decompressor::new());
+            let unpacked = batch.unpack(&mut decompressor, FILTER_LIMIT).unwrap();
+            assert_eq!(batch.survey_in_parts(), Ok(unpacked.survey().unwrap()));
 
             let (mut filter, mut out) = (BatchFilter::default(), Vec::new());
-            let filtered = filter.filter_parts(batch, |records, stays| {
-                stays.extend(records.map(|it| it.unwrap().timestamp.0 % 2 == 1));
+            let filtered = filter.filter_parts(batch, |records, retain_mask| {
+                retain_mask.extend(records.map(|it| it.unwrap().timestamp.0 % 2 == 1));
                 Ok(())
             });
             assert_eq!(
@@ -232,11 +234,11 @@ mod tests {
                     .max_timestamp,
                 Timestamp(5)
             );
-            let kept = RecordBatch::check(&out)
+            let retained = RecordBatch::check(&out)
                 .unwrap()
                 .records(&mut other, FILTER_LIMIT)
                 .unwrap();
-            assert!(kept.eq(whole.records().step_by(2)), "{compression}");
+            assert!(retained.eq(unpacked.records().step_by(2)), "{compression}");
         }
     }
 }

@@ -117,8 +117,8 @@ impl Attributes {
         Self(self.0 & !Self::COMPRESSION | compression as u16)
     }
 
-    pub(crate) const fn with_timestamp_type(self, of: TimestampType) -> Self {
-        match of {
+    pub(crate) const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
+        match timestamp_type {
             TimestampType::CreateTime => Self(self.0 & !Self::LOG_APPEND_TIME),
             TimestampType::LogAppendTime => Self(self.0 | Self::LOG_APPEND_TIME),
         }
@@ -193,7 +193,7 @@ impl BatchHeader {
     }
 
     /// Whether `bytes` contains at least a header and its CRC matches.
-    pub(super) fn is_whole(bytes: &[u8]) -> bool {
+    pub(super) fn is_intact(bytes: &[u8]) -> bool {
         let header = bytes.first_chunk::<BATCH_HEADER_LEN>();
         header.is_some_and(|header| {
             u32::from_be_bytes(take(header, CRC_AT)) == Self::compute_crc(bytes)
@@ -252,7 +252,7 @@ impl BatchHeader {
     }
 
     /// Returns the bytes of this header, with the CRC for `records`, which are stored elsewhere.
-    pub(super) fn sealed_before(mut self, records: &[u8]) -> [u8; BATCH_HEADER_LEN] {
+    pub(super) fn sealed_for(mut self, records: &[u8]) -> [u8; BATCH_HEADER_LEN] {
         let mut bytes = [0; BATCH_HEADER_LEN];
         self.write_sealed(&mut bytes);
         let crc = crc32c::crc32c_append(self.crc, records);
@@ -268,8 +268,8 @@ impl BatchHeader {
         if self.base_offset.0 >= i64::MAX as u64 - delta {
             return Err(BatchError::Header("the last offset is above 2^63"));
         }
-        let room = (self.len - BATCH_HEADER_LEN) / MIN_RECORD_LEN;
-        if self.compression == Compression::None && self.record_count as usize > room {
+        let max_records = (self.len - BATCH_HEADER_LEN) / MIN_RECORD_LEN;
+        if self.compression == Compression::None && self.record_count as usize > max_records {
             return Err(BatchError::Header(
                 "there are more records than the bytes have room for",
             ));
@@ -287,17 +287,19 @@ fn take<const N: usize>(bytes: &[u8; BATCH_HEADER_LEN], at: usize) -> [u8; N] {
 fn unsigned(
     bytes: &[u8; BATCH_HEADER_LEN],
     at: usize,
-    negative: &'static str,
+    negative_error: &'static str,
 ) -> Result<u32, BatchError> {
-    u32::try_from(i32::from_be_bytes(take(bytes, at))).map_err(|_| BatchError::Header(negative))
+    u32::try_from(i32::from_be_bytes(take(bytes, at)))
+        .map_err(|_| BatchError::Header(negative_error))
 }
 
 fn unsigned_long(
     bytes: &[u8; BATCH_HEADER_LEN],
     at: usize,
-    negative: &'static str,
+    negative_error: &'static str,
 ) -> Result<u64, BatchError> {
-    u64::try_from(i64::from_be_bytes(take(bytes, at))).map_err(|_| BatchError::Header(negative))
+    u64::try_from(i64::from_be_bytes(take(bytes, at)))
+        .map_err(|_| BatchError::Header(negative_error))
 }
 
 /// Returns the total batch size that the header declares.

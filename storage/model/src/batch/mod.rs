@@ -108,7 +108,7 @@ impl<'a> RecordBatch<'a> {
             // Inconsistent fields are the sender's fault only if the CRC matches; otherwise the
             // batch is corrupt.
             BatchError::Header(_) | BatchError::UnknownCompression(_)
-                if !BatchHeader::is_whole(bytes) =>
+                if !BatchHeader::is_intact(bytes) =>
             {
                 BatchError::Crc
             }

@@ -54,7 +54,7 @@ impl RecordBatch<'_> {
                 }
             }
             if read < PART_LEN {
-                return visit(Records::new(&self.header, &buffer).numbered(first..count));
+                return visit(Records::new(&self.header, &buffer).with_positions(first..count));
             }
             let (mut rest, mut next) = (&buffer[..], first);
             while next < count
@@ -63,7 +63,7 @@ impl RecordBatch<'_> {
                 (rest, next) = (after, next + 1);
             }
             let len = buffer.len() - rest.len();
-            visit(Records::new(&self.header, &buffer[..len]).numbered(first..next))?;
+            visit(Records::new(&self.header, &buffer[..len]).with_positions(first..next))?;
             buffer.drain(..len);
             first = next;
         }

@@ -30,7 +30,7 @@ impl Unpacked<'_> {
             len: out.len(),
             attributes: self.header.attributes.with_compression(codec),
             compression: codec,
-            ..self.header.dated(latest)
+            ..self.header.header_with_max_timestamp(latest)
         };
         header.write_sealed(&mut out);
         Ok(out)
@@ -42,7 +42,7 @@ impl RecordBatch<'_> {
     /// needs no change.
     #[must_use]
     pub fn redated(&self, latest: Timestamp) -> Option<Vec<u8>> {
-        let mut header = self.header.dated(latest);
+        let mut header = self.header.header_with_max_timestamp(latest);
         (header != self.header).then(|| {
             let mut out = self.bytes.to_vec();
             header.write_sealed(&mut out);
@@ -67,7 +67,7 @@ impl RecordBatch<'_> {
 
 impl BatchHeader {
     /// Returns the header with `latest` as its max timestamp if the timestamp type is `CreateTime`.
-    fn dated(self, latest: Timestamp) -> Self {
+    fn header_with_max_timestamp(self, latest: Timestamp) -> Self {
         match self.attributes.timestamp_type() {
             TimestampType::CreateTime => Self {
                 max_timestamp: latest,

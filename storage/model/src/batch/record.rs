@@ -65,7 +65,7 @@ pub struct Header<'a> {
 /// The headers of a record, checked when the record was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Headers<'a> {
-    left: u32,
+    remaining: u32,
     bytes: &'a [u8],
 }
 
@@ -73,12 +73,12 @@ impl<'a> Iterator for Headers<'a> {
     type Item = Header<'a>;
 
     fn next(&mut self) -> Option<Header<'a>> {
-        self.left = self.left.checked_sub(1)?;
+        self.remaining = self.remaining.checked_sub(1)?;
         Some(read_header(&mut self.bytes).expect("the headers were validated with their record"))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left as usize, Some(self.left as usize))
+        (self.remaining as usize, Some(self.remaining as usize))
     }
 }
 
@@ -158,12 +158,12 @@ impl<'a> Records<'a> {
     }
 
     /// Returns the bytes of the remaining records.
-    pub(super) const fn ahead(&self) -> &'a [u8] {
+    pub(super) const fn remaining_bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
     /// Declares that the bytes hold only the records at these positions of the batch.
-    pub(super) fn numbered(self, positions: std::ops::Range<u32>) -> Self {
+    pub(super) fn with_positions(self, positions: std::ops::Range<u32>) -> Self {
         Self {
             index: positions.start,
             count: positions.end,
@@ -206,8 +206,8 @@ impl<'a> Iterator for Records<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.index == self.count {
-            let left = std::mem::take(&mut self.bytes).len();
-            return (left > 0).then_some(Err(BatchError::Trailing(left)));
+            let trailing = std::mem::take(&mut self.bytes).len();
+            return (trailing > 0).then_some(Err(BatchError::Trailing(trailing)));
         }
         let index = self.index;
         self.index += 1;
@@ -216,7 +216,10 @@ impl<'a> Iterator for Records<'a> {
             self.index = self.count;
             self.bytes = &[];
         }
-        Some(record.map_err(|what| BatchError::Record { index, what }))
+        Some(record.map_err(|reason| BatchError::Record {
+            index,
+            what: reason,
+        }))
     }
 }
 
@@ -243,11 +246,11 @@ fn read_headers<'a>(bytes: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
         *bytes = rest;
         return Ok(Headers::default());
     }
-    read_some_headers(bytes)
+    read_nonempty_headers(bytes)
 }
 
 #[inline(never)]
-fn read_some_headers<'a>(bytes: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
+fn read_nonempty_headers<'a>(bytes: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
     let count = read_int(bytes).ok_or("its header count is truncated")?;
     let count = u32::try_from(count).map_err(|_| "its header count is negative")?;
     let start = *bytes;
@@ -255,7 +258,7 @@ fn read_some_headers<'a>(bytes: &mut &'a [u8]) -> Result<Headers<'a>, &'static s
         read_header(bytes).ok_or("a header is truncated")?;
     }
     Ok(Headers {
-        left: count,
+        remaining: count,
         bytes: &start[..start.len() - bytes.len()],
     })
 }

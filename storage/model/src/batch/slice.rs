@@ -23,19 +23,19 @@ impl BatchSlice {
         if parsed.compression != Compression::None {
             return None;
         }
-        let mut all = Records::new(&parsed, &batch[BATCH_HEADER_LEN..]);
+        let mut all_records = Records::new(&parsed, &batch[BATCH_HEADER_LEN..]);
         let (mut records, mut count) = (BATCH_HEADER_LEN..BATCH_HEADER_LEN, 0);
-        while let Some(record) = all.next().transpose().ok()?
+        while let Some(record) = all_records.next().transpose().ok()?
             && record.offset < offsets.end
         {
-            records.end = batch.len() - all.ahead().len();
+            records.end = batch.len() - all_records.remaining_bytes().len();
             match record.offset < offsets.start {
                 true => records.start = records.end,
                 false => count += 1,
             }
         }
         (parsed.len, parsed.record_count) = (BATCH_HEADER_LEN + records.len(), count);
-        let header = parsed.sealed_before(&batch[records.clone()]);
+        let header = parsed.sealed_for(&batch[records.clone()]);
         (count > 0).then_some(Self { header, records })
     }
 }
@@ -54,16 +54,16 @@ mod tests {
                 .unwrap();
         }
         let batch = builder.build(&BatchSpec::default()).unwrap();
-        for wanted in [0..1, 1..3, 4..5, 0..5] {
-            let slice = BatchSlice::of(&batch, Offset(wanted.start)..Offset(wanted.end)).unwrap();
+        for range in [0..1, 1..3, 4..5, 0..5] {
+            let slice = BatchSlice::of(&batch, Offset(range.start)..Offset(range.end)).unwrap();
             let bytes = [&slice.header, &batch[slice.records]].concat();
             let mut scratch = Decompressor::new();
             let records = RecordBatch::check(&bytes)
                 .unwrap()
                 .records(&mut scratch, 999);
             let records = records.unwrap().map(Result::unwrap);
-            let found = records.map(|it| (it.offset.0, u64::from(it.value.unwrap()[0])));
-            assert!(found.eq(wanted.map(|it| (it, it))));
+            let actual = records.map(|it| (it.offset.0, u64::from(it.value.unwrap()[0])));
+            assert!(actual.eq(range.map(|it| (it, it))));
         }
         assert_eq!(BatchSlice::of(&batch, Offset(5)..Offset(9)), None);
     }

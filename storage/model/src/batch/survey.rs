@@ -77,19 +77,23 @@ impl<'a> RecordBatch<'a> {
     /// # Errors
     /// The records are malformed, or too large even to be read in parts.
     pub fn survey_in_parts(&self) -> Result<RecordSummary, BatchError> {
-        let mut all = RecordSummary::of_part(&self.header, 0..0, &[])?;
+        let mut total = RecordSummary::summarize_part(&self.header, 0..0, &[])?;
         self.visit_parts(&mut |records| {
-            let part = RecordSummary::of_part(&self.header, records.positions(), records.ahead())?;
-            let earliest = [all.earliest, part.earliest]
+            let part = RecordSummary::summarize_part(
+                &self.header,
+                records.positions(),
+                records.remaining_bytes(),
+            )?;
+            let earliest = [total.earliest, part.earliest]
                 .into_iter()
                 .filter(|it| *it != Timestamp::NONE);
-            all.earliest = earliest.min().unwrap_or(Timestamp::NONE);
-            all.latest = all.latest.max(part.latest);
-            all.any_timeless |= part.any_timeless;
-            all.any_keyless |= part.any_keyless;
+            total.earliest = earliest.min().unwrap_or(Timestamp::NONE);
+            total.latest = total.latest.max(part.latest);
+            total.any_timeless |= part.any_timeless;
+            total.any_keyless |= part.any_keyless;
             Ok(())
         })?;
-        Ok(all)
+        Ok(total)
     }
 }
 
@@ -105,7 +109,7 @@ impl Unpacked<'_> {
     /// # Errors
     /// [`BatchError::Record`] or [`BatchError::Trailing`].
     pub fn survey(&self) -> Result<RecordSummary, BatchError> {
-        RecordSummary::of(&self.header, self.records)
+        RecordSummary::summarize(&self.header, self.records)
     }
 
     /// Returns the number of records that violate `rules`, and details for at most `max` of them.
@@ -118,12 +122,15 @@ impl Unpacked<'_> {
             let is_readable = record.is_ok();
             let fault = match record {
                 Ok(record) => rules.fault(&record, index, self.header.base_timestamp),
-                Err(what) => Some(what.to_owned()),
+                Err(reason) => Some(reason.to_owned()),
             };
-            if let Some(what) = fault {
+            if let Some(reason) = fault {
                 count += 1;
                 if faults.len() < max {
-                    faults.push(RecordFault { index, what });
+                    faults.push(RecordFault {
+                        index,
+                        what: reason,
+                    });
                 }
             }
             if !is_readable {
@@ -136,29 +143,35 @@ impl Unpacked<'_> {
 
 impl RecordSummary {
     /// Validates and summarizes uncompressed records.
-    pub(crate) fn of(header: &BatchHeader, records: &[u8]) -> Result<Self, BatchError> {
-        Self::of_part(header, 0..header.record_count, records)
+    pub(crate) fn summarize(header: &BatchHeader, records: &[u8]) -> Result<Self, BatchError> {
+        Self::summarize_part(header, 0..header.record_count, records)
     }
 
-    fn of_part(
+    fn summarize_part(
         header: &BatchHeader,
         positions: std::ops::Range<u32>,
         mut records: &[u8],
     ) -> Result<Self, BatchError> {
-        let none = Timestamp::NONE;
-        let (mut earliest, mut latest) = (Timestamp(i64::MAX), none);
+        let no_timestamp = Timestamp::NONE;
+        let (mut earliest, mut latest) = (Timestamp(i64::MAX), no_timestamp);
         let (mut any_timeless, mut any_keyless) = (false, false);
         for index in positions {
             let record = StoredRecord::read(&mut records);
-            let record = record.map_err(|what| BatchError::Record { index, what })?;
+            let record = record.map_err(|reason| BatchError::Record {
+                index,
+                what: reason,
+            })?;
             if i64::from(record.offset_delta) != i64::from(index) {
-                let what = MISNUMBERED;
-                return Err(BatchError::Record { index, what });
+                let reason = MISNUMBERED;
+                return Err(BatchError::Record {
+                    index,
+                    what: reason,
+                });
             }
             any_keyless |= record.key.is_none();
             let timestamp = record.timestamp(header.base_timestamp);
             latest = latest.max(timestamp);
-            match timestamp == none {
+            match timestamp == no_timestamp {
                 true => any_timeless = true,
                 false => earliest = earliest.min(timestamp),
             }
@@ -168,7 +181,7 @@ impl RecordSummary {
         }
         let has_times = earliest != Timestamp(i64::MAX);
         Ok(Self {
-            earliest: if has_times { earliest } else { none },
+            earliest: if has_times { earliest } else { no_timestamp },
             latest,
             any_timeless,
             any_keyless,

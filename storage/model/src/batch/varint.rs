@@ -12,11 +12,11 @@ pub(super) fn read_long(bytes: &mut &[u8]) -> Option<i64> {
         *bytes = rest;
         return Some(i64::from(byte >> 1) ^ -i64::from(byte & 1));
     }
-    read_longer_long(bytes)
+    read_multibyte_long(bytes)
 }
 
 #[inline(never)]
-fn read_longer_long(bytes: &mut &[u8]) -> Option<i64> {
+fn read_multibyte_long(bytes: &mut &[u8]) -> Option<i64> {
     let mut value = 0_u64;
     for (at, &byte) in bytes.iter().enumerate().take(MAX_LONG_LEN) {
         let bits = u64::from(byte & 0x7f);
@@ -46,11 +46,11 @@ pub(super) fn read_int(bytes: &mut &[u8]) -> Option<i32> {
         let value = i32::from(low & 0x7f) | i32::from(*high) << 7;
         return Some((value >> 1) ^ -(value & 1));
     }
-    read_longer_int(bytes)
+    read_multibyte_int(bytes)
 }
 
 #[inline(never)]
-fn read_longer_int(bytes: &mut &[u8]) -> Option<i32> {
+fn read_multibyte_int(bytes: &mut &[u8]) -> Option<i32> {
     let mut value = 0_u32;
     for (at, &byte) in bytes.iter().enumerate().take(MAX_INT_LEN) {
         let bits = u32::from(byte & 0x7f);
@@ -93,7 +93,7 @@ const fn zigzag(value: i64) -> u64 {
 mod tests {
     use super::*;
 
-    fn written(value: i64) -> Vec<u8> {
+    fn encoded(value: i64) -> Vec<u8> {
         let mut out = Vec::new();
         write_long(&mut out, value);
         assert_eq!(out.len(), long_len(value), "{value}");
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn varints_match_the_protobuf_examples() {
-        let documented: [(i64, &[u8]); 8] = [
+        let vectors: [(i64, &[u8]); 8] = [
             (0, &[0]),
             (-1, &[1]),
             (1, &[2]),
@@ -112,8 +112,8 @@ mod tests {
             (0x7fff_ffff, &[0xfe, 0xff, 0xff, 0xff, 0x0f]),
             (-0x8000_0000, &[0xff, 0xff, 0xff, 0xff, 0x0f]),
         ];
-        for (value, bytes) in documented {
-            assert_eq!(written(value), bytes);
+        for (value, bytes) in vectors {
+            assert_eq!(encoded(value), bytes);
             assert_eq!(read_int(&mut &bytes[..]).map(i64::from), Some(value));
         }
     }
@@ -126,7 +126,7 @@ mod tests {
                 (1_i64 << shift).wrapping_sub(1),
                 -(1_i64 << shift.min(62)),
             ] {
-                let bytes = written(value);
+                let bytes = encoded(value);
                 let mut rest = &bytes[..];
                 assert_eq!(read_long(&mut rest), Some(value));
                 assert!(rest.is_empty());

@@ -350,20 +350,20 @@ impl<'a> Reader<'a> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
-        let (taken, rest) = self
+        let (bytes, rest) = self
             .rest
             .split_first_chunk::<N>()
             .ok_or(RecordError::Malformed)?;
         self.rest = rest;
-        Ok(*taken)
+        Ok(*bytes)
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], RecordError> {
-        let (taken, rest) = self
+        let (bytes, rest) = self
             .rest
             .split_at_checked(len)
             .ok_or(RecordError::Malformed)?;
         self.rest = rest;
-        Ok(taken)
+        Ok(bytes)
     }
 }

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_placed_as_kafka_places_them() {
+    fn group_partitions_match_kafka() {
         // Expected values are from `"...".hashCode()` on a Java runtime.
         assert_eq!(java_hash(""), 0);
         assert_eq!(java_hash("a"), 97);
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn transactional_ids_are_placed_as_kafka_places_them() {
+    fn transactional_id_partitions_match_kafka() {
         assert_eq!(java_hash("tx-a"), 3_572_568);
         assert_eq!(coordinator_partition("tx-a", 50), PartitionId(18));
         assert_eq!(java_hash("my-transactional-id"), -959_806_496);

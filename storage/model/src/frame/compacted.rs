@@ -44,15 +44,19 @@ impl FrameFilter {
         out.resize(start + FRAME_HEADER_LEN, 0);
         let batch = self.batches.write(frame.batch().header(), out);
         let batch = batch.inspect_err(|_| out.truncate(start))?;
-        let header = header_around(&batch, frame.header(), delete_horizon);
+        let header = filtered_header(&batch, frame.header(), delete_horizon);
         out.resize(start + header.len(), 0);
         out[start..start + FRAME_HEADER_LEN].copy_from_slice(&header.seal(seed));
         Ok(())
     }
 }
 
-/// Returns the frame header for a filtered batch, based on the original header `of`.
-fn header_around(batch: &BatchHeader, of: &FrameHeader, delete_horizon: Timestamp) -> FrameHeader {
+/// Returns the frame header for a filtered batch, based on the original header `original`.
+fn filtered_header(
+    batch: &BatchHeader,
+    original: &FrameHeader,
+    delete_horizon: Timestamp,
+) -> FrameHeader {
     let fits = "a compacted frame is no larger than the original";
     let frame_len = frame_len_for(batch.len).expect(fits);
     FrameHeader {
@@ -61,7 +65,7 @@ fn header_around(batch: &BatchHeader, of: &FrameHeader, delete_horizon: Timestam
         record_count: batch.record_count,
         max_timestamp: batch.largest_timestamp(),
         delete_horizon,
-        ..*of
+        ..*original
     }
 }
 
@@ -121,9 +125,10 @@ impl EmptyFrame {
             self.base <= offset && offset < self.next,
             "the split point is inside the frame"
         );
-        let taken = u32::try_from(offset.0 - self.base.0).expect("a frame's offsets fit 32 bits");
+        let offset_delta =
+            u32::try_from(offset.0 - self.base.0).expect("a frame's offsets fit 32 bits");
         let producer = self.producer.map(|stamp| ProducerStamp {
-            base_sequence: stamp.base_sequence.plus(taken),
+            base_sequence: stamp.base_sequence.plus(offset_delta),
             ..stamp
         });
         Self {

@@ -306,9 +306,11 @@ impl AlignedHeader {
                 needed: FRAME_HEADER_LEN,
             });
         };
-        let found = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
-        if found != magic {
-            return Err(FrameError::NotAFrame { magic: found });
+        let actual_magic = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
+        if actual_magic != magic {
+            return Err(FrameError::NotAFrame {
+                magic: actual_magic,
+            });
         }
         let stored = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
         if stored != crc32c::crc32c_append(seed, &header[CHECKSUMMED_FROM..]) {

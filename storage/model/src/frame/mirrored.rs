@@ -6,13 +6,13 @@ use crate::batch::{BatchHeader, RecordBatch};
 use crate::{LeaderEpoch, Timestamp};
 
 impl<'a> Frame<'a> {
-    /// Writes the frame of `batch`, at the batch's own offset, to `room`.
+    /// Writes the frame of `batch`, at the batch's own offset, to `buffer`.
     ///
     /// # Panics
-    /// If `room` does not have the length of [`super::frame_len_for`], or the epoch is too large for
+    /// If `buffer` does not have the length of [`super::frame_len_for`], or the epoch is too large for
     /// a batch.
     pub fn mirror(
-        room: &'a mut [u8],
+        buffer: &'a mut [u8],
         batch: RecordBatch<'_>,
         epoch: LeaderEpoch,
         appended: Timestamp,
@@ -28,14 +28,14 @@ impl<'a> Frame<'a> {
             append_timestamp: appended,
             ..produced_header(&fields).expect("a validated batch fits a frame")
         };
-        assert_eq!(room.len(), header.len(), "the room fits the frame");
-        let (head, rest) = room.split_at_mut(FRAME_HEADER_LEN);
+        assert_eq!(buffer.len(), header.len(), "the room fits the frame");
+        let (head, rest) = buffer.split_at_mut(FRAME_HEADER_LEN);
         let (copy, padding) = rest.split_at_mut(fields.len);
         head.copy_from_slice(&header.seal(seed));
         copy.copy_from_slice(batch.bytes());
         fields.write_assigned(copy);
         padding.fill(0);
-        let bytes: &'a [u8] = room;
+        let bytes: &'a [u8] = buffer;
         Self {
             bytes,
             header,

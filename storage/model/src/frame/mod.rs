@@ -93,7 +93,7 @@ impl<'a> Frame<'a> {
     /// A [`FrameError`] that names the failed check. [`FrameError::TooShort`] reports how many
     /// bytes are needed.
     pub fn check_stored(bytes: &'a [u8], seed: u32) -> Result<Self, FrameError> {
-        let frame = Self::check_agreeing(bytes, seed)?;
+        let frame = Self::check_consistency(bytes, seed)?;
         let (header, batch) = (&frame.header, frame.batch.header());
         if header.base_offset != batch.base_offset {
             return Err(FrameError::Mismatch("base offset"));
@@ -105,7 +105,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Validates everything except the fields that the broker assigns.
-    fn check_agreeing(bytes: &'a [u8], seed: u32) -> Result<Self, FrameError> {
+    fn check_consistency(bytes: &'a [u8], seed: u32) -> Result<Self, FrameError> {
         let header = FrameHeader::parse(bytes, seed)?;
         let Some(bytes) = bytes.get(..header.len()) else {
             return Err(FrameError::TooShort {

@@ -155,7 +155,7 @@ impl<'a> ProducedFrame<'a> {
         now: Timestamp,
         transactions: Transactions,
     ) -> Result<Self, ProduceError> {
-        let frame = Frame::check_agreeing(bytes, seed)?;
+        let frame = Frame::check_consistency(bytes, seed)?;
         let (header, batch) = (*frame.header(), *frame.batch().header());
         if header.len() != bytes.len() {
             return Err(ProduceError::NotOneFrame {
@@ -371,7 +371,7 @@ fn check_records(
     check_attributes(header, transactions)?;
     check_producer(header)?;
     let times = match header.compression {
-        Compression::None => RecordSummary::of(header, &batch.bytes()[BATCH_HEADER_LEN..])
+        Compression::None => RecordSummary::summarize(header, &batch.bytes()[BATCH_HEADER_LEN..])
             .map_err(FrameError::from)?,
         _ => RecordSummary::by_header(header),
     };
@@ -401,8 +401,8 @@ fn check_attributes(batch: &BatchHeader, transactions: Transactions) -> Result<(
 fn check_producer(batch: &BatchHeader) -> Result<(), ProduceError> {
     let (id, epoch, sequence) = (batch.producer_id, batch.producer_epoch, batch.base_sequence);
     let is_anonymous = id == ProducerId::NONE && !batch.attributes.is_transactional();
-    let sane = is_anonymous || (id.0 >= 0 && epoch.0 >= 0 && sequence.0 >= 0);
-    if sane {
+    let is_valid = is_anonymous || (id.0 >= 0 && epoch.0 >= 0 && sequence.0 >= 0);
+    if is_valid {
         Ok(())
     } else {
         Err(ProduceError::Producer {

@@ -183,8 +183,8 @@ mod tests {
     fn promotion_is_final() {
         for next in MirrorStage::ALL {
             assert!(!MirrorStage::Promoted.precedes(next));
-            let ends = next == MirrorStage::Promoted;
-            assert_eq!(MirrorStage::Sealing.precedes(next), ends);
+            let is_promotion = next == MirrorStage::Promoted;
+            assert_eq!(MirrorStage::Sealing.precedes(next), is_promotion);
         }
     }
 

@@ -4,7 +4,7 @@ use super::{SettingDefinition, TOPIC_SETTINGS, TopicSettings};
 
 /// Broker-level aliases and commonly mistaken names, each with the topic setting and the
 /// factor that converts to its unit.
-const OTHER_NAMES: &[(&str, &str, u64)] = &[
+const ALIASES: &[(&str, &str, u64)] = &[
     ("compression.codec", "compression.type", 1),
     ("log.retention.days", "retention.ms", DAY),
     ("log.retention.hours", "retention.ms", HOUR),
@@ -46,9 +46,12 @@ pub(super) fn unknown(name: &str, value: &str) -> String {
         return format!("there is no such setting; it is spelled {}", setting.name);
     }
     let of_broker = SettingDefinition::with_broker_name(&name).map(|setting| (setting.name, 1));
-    let other = OTHER_NAMES.iter().find(|(other, ..)| *other == name);
-    if let Some((known, factor)) = of_broker.or(other.map(|row| (row.1, row.2))) {
-        return format!("the topic setting is {}", translated(known, value, factor));
+    let other = ALIASES.iter().find(|(other, ..)| *other == name);
+    if let Some((setting_name, factor)) = of_broker.or(other.map(|row| (row.1, row.2))) {
+        return format!(
+            "the topic setting is {}",
+            translated(setting_name, value, factor)
+        );
     }
     match closest(&name) {
         Some(closest) => format!("there is no such setting; the closest is {closest}"),
@@ -57,16 +60,16 @@ pub(super) fn unknown(name: &str, value: &str) -> String {
 }
 
 /// Returns `name=value` with the converted value, or only the name if the value is invalid.
-fn translated(known: &str, value: &str, factor: u64) -> String {
+fn translated(setting_name: &str, value: &str, factor: u64) -> String {
     let value = value.trim();
     let scaled = match value.parse::<u64>() {
         Ok(number) => number.checked_mul(factor).map(|number| number.to_string()),
         Err(_) => Some(value.to_owned()),
     };
-    let canonical = scaled.and_then(|value| TopicSettings::canonical(known, &value).ok());
+    let canonical = scaled.and_then(|value| TopicSettings::canonical(setting_name, &value).ok());
     match canonical {
-        Some(value) => format!("{known}={value}"),
-        None => known.to_owned(),
+        Some(value) => format!("{setting_name}={value}"),
+        None => setting_name.to_owned(),
     }
 }
 
@@ -77,11 +80,12 @@ fn closest(name: &str) -> Option<&'static str> {
         let last = name.rsplit('.').next().unwrap_or_default();
         UNITS.into_iter().find(|unit| *unit == last)
     };
-    let known = TOPIC_SETTINGS.iter().map(|setting| setting.name);
-    let same = known.filter(|known| unit(name).is_none_or(|typed| Some(typed) == unit(known)));
-    let near = same.map(|known| (edit_distance(name, known), known));
-    let near = near.filter(|(distance, known)| *distance <= known.len().min(24) / 8);
-    near.min().map(|(_, known)| known)
+    let candidate = TOPIC_SETTINGS.iter().map(|setting| setting.name);
+    let same_unit =
+        candidate.filter(|candidate| unit(name).is_none_or(|typed| Some(typed) == unit(candidate)));
+    let similar = same_unit.map(|candidate| (edit_distance(name, candidate), candidate));
+    let similar = similar.filter(|(distance, candidate)| *distance <= candidate.len().min(24) / 8);
+    similar.min().map(|(_, candidate)| candidate)
 }
 
 /// The maximum name length that is compared. All known names are shorter.
@@ -108,7 +112,7 @@ mod tests {
 
     #[test]
     fn only_typos_get_suggestions() {
-        for (typed, meant) in [
+        for (typed, suggestion) in [
             ("retention.mz", "retention.ms"),
             ("retenton.bytes", "retention.bytes"),
             ("segment.byte", "segment.bytes"),
@@ -119,7 +123,7 @@ mod tests {
                 "unclean.leader.election.enable",
             ),
         ] {
-            assert_eq!(closest(typed), Some(meant), "{typed}");
+            assert_eq!(closest(typed), Some(suggestion), "{typed}");
         }
         for typed in [
             "retention.mb",
@@ -170,8 +174,11 @@ mod tests {
     #[test]
     fn aliases_map_to_existing_settings() {
         let find = SettingDefinition::find;
-        for &(other, known, _) in OTHER_NAMES {
-            assert!(find(known).is_some() && find(other).is_none(), "{other}");
+        for &(other, setting_name, _) in ALIASES {
+            assert!(
+                find(setting_name).is_some() && find(other).is_none(),
+                "{other}"
+            );
         }
     }
 }

@@ -24,7 +24,7 @@ pub struct SettingDefinition {
     /// The reason the setting has no effect, or `None` if it is implemented.
     pub without_effect: Option<&'static str>,
     /// Formats the effective value as Kafka does.
-    pub(super) show: fn(&TopicSettings) -> String,
+    pub(super) format: fn(&TopicSettings) -> String,
     /// Applies a valid value in canonical form.
     pub(super) store: fn(&mut TopicSettings, &str),
 }
@@ -52,7 +52,7 @@ impl SettingDefinition {
     /// Returns the built-in default in canonical form.
     #[must_use]
     pub fn default_value(&self) -> String {
-        (self.show)(&TopicSettings::default())
+        (self.format)(&TopicSettings::default())
     }
 }
 
@@ -119,7 +119,7 @@ macro_rules! table {
                 values: $values,
                 broker_names: &$brokers,
                 without_effect: None,
-                show: |settings| settings.$field.canonical(),
+                format: |settings| settings.$field.canonical(),
                 store: |settings, text| {
                     settings.$field = parsed(text);
                     $(
@@ -134,7 +134,7 @@ macro_rules! table {
                 values: $level_values,
                 broker_names: &[$level],
                 without_effect: None,
-                show: |settings| settings.compression_levels.$codec.canonical(),
+                format: |settings| settings.compression_levels.$codec.canonical(),
                 store: |settings, text| settings.compression_levels.$codec = parsed(text),
             },)*
             $(SettingDefinition {
@@ -143,7 +143,7 @@ macro_rules! table {
                 values: $ignored_values,
                 broker_names: &$ignored_brokers,
                 without_effect: Some($feature.reason),
-                show: |_| $ignored_default.to_owned(),
+                format: |_| $ignored_default.to_owned(),
                 store: |_, _| {},
             },)*
         ];

@@ -39,7 +39,10 @@ impl ThrottledReplicas {
             "*" => return Some(Self::All),
             _ => {}
         }
-        let named: Option<Vec<_>> = value.split(',').map(|one| replica(one.trim())).collect();
+        let named: Option<Vec<_>> = value
+            .split(',')
+            .map(|entry| replica(entry.trim()))
+            .collect();
         let mut named = named?;
         let texts = named.iter();
         let texts = texts.map(|(partition, broker)| format!("{partition}:{broker}"));
@@ -71,12 +74,12 @@ mod tests {
 
     #[test]
     fn replicas_are_identified_by_partition_and_broker() {
-        let named = ThrottledReplicas::parse("3:1, 1:2,0:1").unwrap();
-        assert!(named.contains(PartitionId(3), BrokerId(1)));
-        assert!(!named.contains(PartitionId(2), BrokerId(1)));
-        assert_eq!(named.text(), "3:1,1:2,0:1");
-        let all = ThrottledReplicas::parse("*").unwrap();
-        assert!(all.contains(PartitionId(7), BrokerId(7)) && all.text() == "*");
+        let listed = ThrottledReplicas::parse("3:1, 1:2,0:1").unwrap();
+        assert!(listed.contains(PartitionId(3), BrokerId(1)));
+        assert!(!listed.contains(PartitionId(2), BrokerId(1)));
+        assert_eq!(listed.text(), "3:1,1:2,0:1");
+        let wildcard = ThrottledReplicas::parse("*").unwrap();
+        assert!(wildcard.contains(PartitionId(7), BrokerId(7)) && wildcard.text() == "*");
         assert_eq!(ThrottledReplicas::parse(""), Some(ThrottledReplicas::None));
         for text in ["none", "0:1:2", "*,0:1", "0:1,", "a:b", "-1:0"] {
             assert!(ThrottledReplicas::parse(text).is_none(), "{text}");

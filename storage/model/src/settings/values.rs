@@ -57,8 +57,8 @@ pub(super) const fn number(min: i64, max: i64) -> ValidValues {
     integer(min, max, Quantity::Number)
 }
 
-pub(super) const fn count(min: i64, max: i64, things: &'static str) -> ValidValues {
-    integer(min, max, Quantity::Count(things))
+pub(super) const fn count(min: i64, max: i64, unit: &'static str) -> ValidValues {
+    integer(min, max, Quantity::Count(unit))
 }
 
 pub(super) const fn bytes(min: i64, max: i64) -> ValidValues {
@@ -109,16 +109,16 @@ impl ValidValues {
             Self::OneOf(names) => names.contains(&text).then(|| text.to_owned()),
             Self::ListOf(_) if text.is_empty() => Some(String::new()),
             Self::ListOf(names) => {
-                let mut given = Vec::new();
+                let mut items = Vec::new();
                 for name in text.split(',').map(str::trim) {
                     if !names.contains(&name) {
                         return None;
                     }
-                    if !given.contains(&name) {
-                        given.push(name);
+                    if !items.contains(&name) {
+                        items.push(name);
                     }
                 }
-                Some(given.join(","))
+                Some(items.join(","))
             }
             Self::Replicas => Some(ThrottledReplicas::parse(text)?.text()),
         }
@@ -138,7 +138,7 @@ impl fmt::Display for ValidValues {
                 write!(f, "a whole number from {min} to {max}")?;
                 match quantity {
                     Quantity::Number => {}
-                    Quantity::Count(things) => write!(f, " {things}")?,
+                    Quantity::Count(unit) => write!(f, " {unit}")?,
                     Quantity::Bytes => f.write_str(" bytes")?,
                     Quantity::Millis => f.write_str(" milliseconds")?,
                 }
@@ -223,8 +223,8 @@ impl FieldValue for CleanupPolicy {
 impl FieldValue for CompressionType {
     fn from_canonical(text: &str) -> Option<Self> {
         let codecs = Compression::ALL.into_iter().map(Self::Codec);
-        let mut all = codecs.chain([Self::Producer]);
-        all.find(|known| known.name() == text)
+        let mut variants = codecs.chain([Self::Producer]);
+        variants.find(|variant| variant.name() == text)
     }
 
     fn canonical(&self) -> String {
@@ -234,8 +234,8 @@ impl FieldValue for CompressionType {
 
 impl FieldValue for TimestampType {
     fn from_canonical(text: &str) -> Option<Self> {
-        let mut all = [Self::CreateTime, Self::LogAppendTime].into_iter();
-        all.find(|known| known.name() == text)
+        let mut variants = [Self::CreateTime, Self::LogAppendTime].into_iter();
+        variants.find(|variant| variant.name() == text)
     }
 
     fn canonical(&self) -> String {

@@ -22,7 +22,7 @@ pub(crate) const LIMIT: usize = 16 << 20;
 
 /// A record that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Owned {
+pub(crate) struct OwnedRecord {
     pub(crate) offset: u64,
     pub(crate) timestamp: i64,
     pub(crate) key: Option<Vec<u8>>,
@@ -30,14 +30,14 @@ pub(crate) struct Owned {
     pub(crate) headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-pub(crate) fn random_records(rng: &mut Rng, duplicate_headers: bool) -> Vec<Owned> {
+pub(crate) fn random_records(rng: &mut Rng, duplicate_headers: bool) -> Vec<OwnedRecord> {
     let count = rng.u64(1..40);
     (0..count)
         .map(|offset| random_record(rng, offset, duplicate_headers))
         .collect()
 }
 
-fn random_record(rng: &mut Rng, offset: u64, duplicate_headers: bool) -> Owned {
+fn random_record(rng: &mut Rng, offset: u64, duplicate_headers: bool) -> OwnedRecord {
     let header_count = if rng.u8(..3) == 0 { rng.usize(1..5) } else { 0 };
     let headers = (0..header_count).map(|at| {
         let name = if duplicate_headers {
@@ -48,20 +48,20 @@ fn random_record(rng: &mut Rng, offset: u64, duplicate_headers: bool) -> Owned {
         (name, random_bytes(rng, 20))
     });
     let headers = headers.collect();
-    let longest = if rng.u8(..20) == 0 { 5_000 } else { 100 };
-    Owned {
+    let max_len = if rng.u8(..20) == 0 { 5_000 } else { 100 };
+    OwnedRecord {
         offset,
         timestamp: NOW.0 + rng.i64(-100_000..100_000),
         key: random_bytes(rng, 12),
-        value: random_bytes(rng, longest),
+        value: random_bytes(rng, max_len),
         headers,
     }
 }
 
-fn random_bytes(rng: &mut Rng, longest: usize) -> Option<Vec<u8>> {
+fn random_bytes(rng: &mut Rng, max_len: usize) -> Option<Vec<u8>> {
     // A small alphabet makes the data compressible.
     (rng.u8(..5) > 0).then(|| {
-        let len = rng.usize(..=longest);
+        let len = rng.usize(..=max_len);
         (0..len).map(|_| rng.u8(b'a'..b'e')).collect()
     })
 }
@@ -83,7 +83,7 @@ pub(crate) fn random_spec(rng: &mut Rng, compression: Compression) -> BatchSpec 
     }
 }
 
-pub(crate) fn fill(builder: &mut BatchBuilder, records: &[Owned]) {
+pub(crate) fn fill(builder: &mut BatchBuilder, records: &[OwnedRecord]) {
     for record in records {
         let headers: Vec<_> = record
             .headers
@@ -104,13 +104,13 @@ pub(crate) fn fill(builder: &mut BatchBuilder, records: &[Owned]) {
     }
 }
 
-pub(crate) fn batch_of(records: &[Owned], spec: &BatchSpec) -> Vec<u8> {
+pub(crate) fn batch_of(records: &[OwnedRecord], spec: &BatchSpec) -> Vec<u8> {
     let mut builder = BatchBuilder::new();
     fill(&mut builder, records);
     builder.build(spec).unwrap()
 }
 
-pub(crate) fn frame_of(records: &[Owned], spec: &BatchSpec) -> Vec<u8> {
+pub(crate) fn frame_of(records: &[OwnedRecord], spec: &BatchSpec) -> Vec<u8> {
     let mut builder = BatchBuilder::new();
     fill(&mut builder, records);
     let mut out = bytes::BytesMut::new();
@@ -118,7 +118,7 @@ pub(crate) fn frame_of(records: &[Owned], spec: &BatchSpec) -> Vec<u8> {
     out.to_vec()
 }
 
-pub(crate) fn read_all(batch: RecordBatch<'_>) -> Vec<Owned> {
+pub(crate) fn read_all(batch: RecordBatch<'_>) -> Vec<OwnedRecord> {
     let mut scratch = Decompressor::new();
     let records = batch.records(&mut scratch, LIMIT).unwrap();
     let owned = records.map(|record| {
@@ -127,7 +127,7 @@ pub(crate) fn read_all(batch: RecordBatch<'_>) -> Vec<Owned> {
             let key = String::from_utf8(header.key.to_vec()).unwrap();
             (key, header.value.map(<[u8]>::to_vec))
         });
-        Owned {
+        OwnedRecord {
             offset: record.offset.0,
             timestamp: record.timestamp.0,
             key: record.key.map(<[u8]>::to_vec),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::PoisonError;
 
 /// The waiting files of one device use at most this fraction of the process's descriptors.
-const DESCRIPTORS_PART: u64 = 32;
+const DESCRIPTOR_DIVISOR: u64 = 32;
 
 pub(super) struct Backlogs<F>(Mutex<BTreeMap<u64, Backlog<F>>>);
 
@@ -46,15 +46,15 @@ impl<F> Backlogs<F> {
     ) {
         // The guard is dropped before the argument `file`.
         let mut backlogs = self.lock();
-        let own = backlogs.get(&device);
-        let (waiting, descriptors) = own.map_or((0, 0), |it| (it.bytes, it.descriptors));
+        let device_backlog = backlogs.get(&device);
+        let (waiting, descriptors) = device_backlog.map_or((0, 0), |it| (it.bytes, it.descriptors));
         let others = backlogs.values().map(|it| it.descriptors).sum::<u64>() - descriptors;
         // The files of other devices do not count, unless they would exhaust the descriptors.
         let max_used = limits.descriptors / 2 + others.min(limits.descriptors / 4);
         if limits.used_descriptors > max_used
-            || descriptors >= limits.descriptors / DESCRIPTORS_PART
+            || descriptors >= limits.descriptors / DESCRIPTOR_DIVISOR
             || waiting + bytes >= limits.bytes
-            || own.is_none() && !spawn()
+            || device_backlog.is_none() && !spawn()
         {
             return;
         }

@@ -157,10 +157,10 @@ impl Disk for FileDisk {
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {
         let owned = path.to_owned();
         let parent = path.parent().map(Path::to_owned).unwrap_or_default();
-        let known = self.durable.borrow().get(&parent).cloned();
+        let parent_syncs = self.durable.borrow().get(&parent).cloned();
         let queue = self.queue.as_ref();
         let failed = |source| error("create directory", path, source);
-        if let Some(syncs) = known {
+        if let Some(syncs) = parent_syncs {
             let is_new = blocking_in(queue, move || create_dir(&owned))
                 .await
                 .map_err(failed)?;
@@ -181,8 +181,8 @@ impl Disk for FileDisk {
 
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         let owned = path.to_owned();
-        let found = blocking_in(self.queue.as_ref(), move || list_sorted(&owned)).await;
-        found.map_err(|source| error("list", path, source))
+        let entries = blocking_in(self.queue.as_ref(), move || list_sorted(&owned)).await;
+        entries.map_err(|source| error("list", path, source))
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
@@ -256,7 +256,7 @@ impl OpenFile {
             let rest = Page::copy_of(&page.as_ref()[done..]);
             match millrace_runtime::write(&self.handle, rest, pos + done as u64).await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
-                more => done += more,
+                written => done += written,
             }
         }
         Ok(())
@@ -265,11 +265,11 @@ impl OpenFile {
     async fn read(&self, pos: u64, len: usize) -> io::Result<Page> {
         let buffer = Buffer::new(len);
         let (read, buffer) = millrace_runtime::read(&self.handle, buffer, pos).await;
-        let got = read?;
-        if got < len && pos + (got as u64) < self.stat_len()? {
+        let read_len = read?;
+        if read_len < len && pos + (read_len as u64) < self.stat_len()? {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        Ok(buffer.freeze(got))
+        Ok(buffer.freeze(read_len))
     }
 
     fn stat(&self) -> io::Result<libc::stat> {

@@ -29,14 +29,14 @@ pub async fn probe(data_dir: &Path) -> Result<DirectIo, DiskError> {
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let path = data_dir.join(format!(".probe-{}-{number}", std::process::id()));
     let file = path.clone();
-    let probed = blocking(move || {
+    let result = blocking(move || {
         let response = write_block(&file).map(|()| read_direct(&file));
         match (response, fs::remove_file(&file)) {
             (Ok(response), Ok(())) => Ok(response),
             (Err(source), _) | (_, Err(source)) => Err(source),
         }
     });
-    match probed.await {
+    match result.await {
         Ok(Ok(())) => Ok(DirectIo::Supported),
         Ok(Err(rejection)) => Ok(DirectIo::Rejected(rejection)),
         Err(source) => Err(DiskError {

@@ -30,7 +30,7 @@ const STEP_TIME: Duration = Duration::from_millis(2);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Waiting files count as used space, so they may take only this fraction of the free space.
-const FREE_SPACE_PART: u64 = 8;
+const FREE_SPACE_DIVISOR: u64 = 8;
 
 /// How long a file that is open elsewhere is kept. After that, its last reader frees it.
 const READER_WAIT: Duration = Duration::from_secs(10);
@@ -175,7 +175,7 @@ fn backlog_limit(file: &File) -> u64 {
     let mut space: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the descriptor is open as long as `file`, and `space` is valid for one write.
     match unsafe { libc::fstatvfs(file.as_raw_fd(), &raw mut space) } {
-        0 => space.f_bavail.saturating_mul(space.f_frsize) / FREE_SPACE_PART,
+        0 => space.f_bavail.saturating_mul(space.f_frsize) / FREE_SPACE_DIVISOR,
         _ => 0,
     }
 }
@@ -204,8 +204,8 @@ mod tests {
 
     /// Returns how many descriptors of this process refer to files below `dir`.
     fn descriptors_in(dir: &Path) -> usize {
-        let all = fs::read_dir("/proc/self/fd").unwrap().flatten();
-        let targets = all.filter_map(|entry| fs::read_link(entry.path()).ok());
+        let entries = fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let targets = entries.filter_map(|entry| fs::read_link(entry.path()).ok());
         targets.filter(|target| target.starts_with(dir)).count()
     }
 

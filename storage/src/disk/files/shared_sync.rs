@@ -19,7 +19,7 @@ impl SharedSync {
     /// Runs `sync`, unless another sync starts after this call and succeeds first.
     pub(super) async fn run<E>(&self, sync: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         let earlier = self.started.get();
-        let _alone = self.gate.enter().await;
+        let _guard = self.gate.enter().await;
         if self.succeeded.get() <= earlier {
             self.started.set(self.started.get() + 1);
             sync.await?;

@@ -160,12 +160,13 @@ fn many_pages_are_kept() {
         let mode = OpenMode::CreateNew(Durability::OnSync);
         let file = disk.open(&dir.join("file"), mode).await.unwrap();
         file.write_at(&page(&disk, 256), 0).await.unwrap();
-        let mut kept = Vec::new();
+        let mut pages = Vec::new();
         for _ in 0..64 {
-            kept.push(file.read_at(0, 256 * BLOCK_LEN).await.unwrap());
+            pages.push(file.read_at(0, 256 * BLOCK_LEN).await.unwrap());
         }
         assert!(
-            kept.iter()
+            pages
+                .iter()
                 .all(|page| page.as_ref().iter().all(|byte| *byte == 1))
         );
     });
@@ -179,7 +180,7 @@ fn a_lock_waits_until_the_file_is_closed_elsewhere() {
         let first = disk.open(&path, mode).await.unwrap();
         first.lock().await.unwrap();
         // Hold the handle as a write in flight would.
-        let kept = first.handle.clone();
+        let duplicate_handle = first.handle.clone();
         drop(first);
         let second = disk.open(&path, OpenMode::Write(Durability::OnSync));
         let second = second.await.unwrap();
@@ -193,7 +194,7 @@ fn a_lock_waits_until_the_file_is_closed_elsewhere() {
             millrace_runtime::sleep(Duration::from_millis(1)).await;
             assert!(!is_locked.get(), "the file is open");
         }
-        drop(kept);
+        drop(duplicate_handle);
         locking.await;
         assert!(is_locked.get());
     });

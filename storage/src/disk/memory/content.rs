@@ -25,7 +25,7 @@ struct Block(Option<Rc<[u8]>>);
 
 impl Content {
     /// Copies `bytes`, which must be whole blocks.
-    pub(super) fn of(bytes: &[u8]) -> Self {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Self {
         assert!(bytes.len().is_multiple_of(BLOCK_LEN), "blocks are whole");
         let block = |bytes: &[u8]| Block((bytes != ZEROS).then(|| bytes.into()));
         Self {
@@ -56,15 +56,18 @@ impl Content {
         self.blocks[pos / BLOCK_LEN..][..from.blocks.len()].clone_from_slice(&from.blocks);
     }
 
-    /// Like `put`, but writes only the sectors selected by `taken`.
-    pub(super) fn put_sectors(&mut self, pos: usize, from: &Self, taken: &[bool]) {
-        let Some(last) = taken.iter().rposition(|taken| *taken) else {
+    /// Like `put`, but writes only the sectors selected by `mask`.
+    pub(super) fn put_sectors(&mut self, pos: usize, from: &Self, mask: &[bool]) {
+        let Some(last) = mask.iter().rposition(|mask| *mask) else {
             return;
         };
         self.resize(self.len.max(pos + (last + 1) * SECTOR_LEN));
-        let own = self.blocks[pos / BLOCK_LEN..].iter_mut();
-        for ((own, new), taken) in own.zip(&from.blocks).zip(taken.chunks(SECTORS_PER_BLOCK)) {
-            own.take_sectors(new, taken);
+        let targets = self.blocks[pos / BLOCK_LEN..].iter_mut();
+        for ((targets, new), mask) in targets
+            .zip(&from.blocks)
+            .zip(mask.chunks(SECTORS_PER_BLOCK))
+        {
+            targets.copy_sectors(new, mask);
         }
     }
 
@@ -80,11 +83,11 @@ impl Content {
     }
 
     /// Reads from the block-aligned position `pos` and returns the number of bytes read.
-    pub(super) fn read(&self, pos: usize, into: &mut [u8]) -> usize {
-        let len = into.len().min(self.len.saturating_sub(pos));
+    pub(super) fn read(&self, pos: usize, out: &mut [u8]) -> usize {
+        let len = out.len().min(self.len.saturating_sub(pos));
         let blocks = self.blocks.iter().skip(pos / BLOCK_LEN);
-        for (into, block) in into[..len].chunks_mut(BLOCK_LEN).zip(blocks) {
-            into.copy_from_slice(&block.bytes()[..into.len()]);
+        for (out, block) in out[..len].chunks_mut(BLOCK_LEN).zip(blocks) {
+            out.copy_from_slice(&block.bytes()[..out.len()]);
         }
         len
     }
@@ -105,11 +108,11 @@ impl Block {
         Rc::make_mut(self.0.get_or_insert_with(|| ZEROS[..].into()))
     }
 
-    fn take_sectors(&mut self, new: &Self, taken: &[bool]) {
-        if !taken.contains(&false) || self.0.is_none() && new.0.is_none() {
+    fn copy_sectors(&mut self, new: &Self, mask: &[bool]) {
+        if !mask.contains(&false) || self.0.is_none() && new.0.is_none() {
             return self.clone_from(new);
         }
-        for index in (0..SECTORS_PER_BLOCK).filter(|index| taken[*index]) {
+        for index in (0..SECTORS_PER_BLOCK).filter(|index| mask[*index]) {
             let sector = index * SECTOR_LEN..(index + 1) * SECTOR_LEN;
             self.bytes_mut()[sector.clone()].copy_from_slice(&new.bytes()[sector]);
         }
@@ -128,20 +131,20 @@ mod tests {
             let before = (content.clone(), plain.clone());
             let pos = rng.usize(..4) * BLOCK_LEN;
             let new = vec![rng.u8(..3); rng.usize(1..3) * BLOCK_LEN];
-            let mut taken = vec![true; new.len() / SECTOR_LEN];
+            let mut mask = vec![true; new.len() / SECTOR_LEN];
             match rng.u8(..3) {
-                0 => content.put(pos, &Content::of(&new)),
+                0 => content.put(pos, &Content::from_bytes(&new)),
                 1 => {
-                    taken.fill_with(|| rng.bool());
-                    content.put_sectors(pos, &Content::of(&new), &taken);
+                    mask.fill_with(|| rng.bool());
+                    content.put_sectors(pos, &Content::from_bytes(&new), &mask);
                 }
                 _ => {
-                    taken.clear();
+                    mask.clear();
                     plain.resize(rng.usize(..5 * BLOCK_LEN), 0);
                     content.resize(plain.len());
                 }
             }
-            for index in (0..taken.len()).filter(|index| taken[*index]) {
+            for index in (0..mask.len()).filter(|index| mask[*index]) {
                 let end = pos + (index + 1) * SECTOR_LEN;
                 plain.resize(plain.len().max(end), 0);
                 plain[end - SECTOR_LEN..end].fill(new[0]);

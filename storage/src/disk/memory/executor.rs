@@ -53,7 +53,7 @@ impl LocalTasks {
     }
 
     /// Spawns a task. It runs whether or not its result is awaited.
-    pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Join<T> {
+    pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
         let result = Rc::new(RefCell::new(Outcome {
             value: None,
             waiting: None,
@@ -71,7 +71,7 @@ impl LocalTasks {
         };
         self.shared.tasks.borrow_mut().insert(id, Box::pin(task));
         self.shared.ready.push(id);
-        Join { outcome: result }
+        JoinHandle { outcome: result }
     }
 
     /// Runs all tasks until `future` completes.
@@ -99,9 +99,9 @@ impl LocalTasks {
 
     /// Runs tasks until none is runnable. Returns whether any task ran.
     pub fn run_until_stalled(&self) -> bool {
-        let any = self.poll_one();
-        while any && self.poll_one() {}
-        any
+        let has_run = self.poll_one();
+        while has_run && self.poll_one() {}
+        has_run
     }
 
     /// Drops all tasks immediately, simulating a process exit.
@@ -142,7 +142,7 @@ impl LocalTasks {
 }
 
 /// A future for the result of a spawned task.
-pub struct Join<T> {
+pub struct JoinHandle<T> {
     outcome: Rc<RefCell<Outcome<T>>>,
 }
 
@@ -151,7 +151,7 @@ struct Outcome<T> {
     waiting: Option<Waker>,
 }
 
-impl<T> Future for Join<T> {
+impl<T> Future for JoinHandle<T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {

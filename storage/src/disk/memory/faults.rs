@@ -61,7 +61,7 @@ pub(super) struct Faults {
     /// The device capacity in bytes.
     pub(super) capacity: Option<u64>,
     /// Whether the device is nearly full, with a random amount of free space on each attempt.
-    pub(super) crowded: bool,
+    pub(super) is_nearly_full: bool,
     /// Whether writes are reported as durable when they are not.
     pub(super) fakes_durability: bool,
 }
@@ -72,27 +72,27 @@ impl Faults {
     }
 
     /// Returns the faults that survive a restart of the machine or process: the space limits.
-    pub(super) fn lasting(&self) -> Self {
+    pub(super) fn persistent(&self) -> Self {
         Self {
             capacity: self.capacity,
-            crowded: self.crowded,
+            is_nearly_full: self.is_nearly_full,
             ..Self::default()
         }
     }
 
     /// Counts this operation and returns whether it must fail.
-    pub(super) fn strikes(&mut self, operation: Operation, path: &Path) -> bool {
+    pub(super) fn should_fail(&mut self, operation: Operation, path: &Path) -> bool {
         let failing = self.failing.get_mut(&operation);
         let failing =
             failing.filter(|(_, location)| path.to_string_lossy().starts_with(&**location));
-        match failing.map(|(left, _)| left) {
+        match failing.map(|(remaining, _)| remaining) {
             None => false,
             Some(0) => {
                 self.failing.remove(&operation);
                 true
             }
-            Some(left) => {
-                *left -= 1;
+            Some(remaining) => {
+                *remaining -= 1;
                 false
             }
         }
@@ -105,6 +105,6 @@ pub(super) fn io_error() -> io::Error {
 }
 
 /// Returns Linux's ENOSPC.
-pub(super) fn full() -> io::Error {
+pub(super) fn no_space_error() -> io::Error {
     io::Error::from_raw_os_error(28)
 }

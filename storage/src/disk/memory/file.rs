@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::faults::{Operation, full, io_error};
+use super::faults::{Operation, io_error, no_space_error};
 use super::names::NodeId;
 use super::record::Event;
 use super::{MemoryDisk, State, error};
@@ -35,16 +35,16 @@ impl MemoryFile {
     }
 
     /// Waits for a write in flight to complete and returns its result.
-    async fn write_ends(&self, len: u64) -> Result<(), io::Error> {
+    async fn wait_for_write(&self, len: u64) -> Result<(), io::Error> {
         self.disk.point().await;
         let mut state = self.disk.state.borrow_mut();
-        if state.faults.strikes(Operation::Write, &self.path) {
+        if state.faults.should_fail(Operation::Write, &self.path) {
             return Err(io_error());
         }
         if state.fits(self.id, len) {
             Ok(())
         } else {
-            Err(full())
+            Err(no_space_error())
         }
     }
 
@@ -95,7 +95,7 @@ impl File for MemoryFile {
             );
             image.begin_write(pos as usize, page, || rng.bool())
         };
-        let ended = self.write_ends(pos + page.as_ref().len() as u64).await;
+        let ended = self.wait_for_write(pos + page.as_ref().len() as u64).await;
         {
             let mut state = self.disk.state.borrow_mut();
             let State {
@@ -148,7 +148,7 @@ impl File for MemoryFile {
             if fits {
                 state.tree.image_mut(self.id).reserve(len);
             }
-            fits.then_some(()).ok_or_else(full)
+            fits.then_some(()).ok_or_else(no_space_error)
         };
         self.disk.point().await;
         reserved.map_err(|source| self.error(Operation::Allocate, source))

@@ -87,20 +87,20 @@ impl Image {
         page: &Page,
         mut early: impl FnMut() -> bool,
     ) -> Stamp {
-        let bytes = Content::of(page.as_ref());
+        let bytes = Content::from_bytes(page.as_ref());
         let end = pos + bytes.len();
         let sectors = (pos..end).step_by(SECTOR_LEN);
-        let is_shown = |at| at + SECTOR_LEN <= self.readable.len() && early();
-        let shown: Vec<bool> = sectors.map(is_shown).collect();
-        self.readable.put_sectors(pos, &bytes, &shown);
+        let is_visible = |at| at + SECTOR_LEN <= self.readable.len() && early();
+        let visible: Vec<bool> = sectors.map(is_visible).collect();
+        self.readable.put_sectors(pos, &bytes, &visible);
         let stamp = self.push(ChangeKind::Write {
             pos,
             bytes,
-            pending: vec![true; shown.len()],
-            early: shown,
+            pending: vec![true; visible.len()],
+            early: visible,
             in_flight: true,
         });
-        if end > self.longest() {
+        if end > self.pending_len() {
             self.push(ChangeKind::Length(end));
         }
         stamp
@@ -108,7 +108,7 @@ impl Image {
 
     /// Completes a write successfully. It becomes durable immediately if `durable` is set.
     pub(super) fn end_write(&mut self, stamp: Stamp, durable: bool) {
-        let (pos, bytes) = self.land(stamp);
+        let (pos, bytes) = self.end_in_flight(stamp);
         let end = pos + bytes.len();
         self.readable.put(pos, &bytes);
         if durable {
@@ -119,18 +119,18 @@ impl Image {
         }
     }
 
-    /// Fails a write. Only the sectors for which `reached` returns true, or that were already
+    /// Fails a write. Only the sectors for which `is_written` returns true, or that were already
     /// readable, are in the file. None is durable.
-    pub(super) fn fail_write(&mut self, stamp: Stamp, mut reached: impl FnMut(usize) -> bool) {
-        let (pos, bytes) = self.land(stamp);
+    pub(super) fn fail_write(&mut self, stamp: Stamp, mut is_written: impl FnMut(usize) -> bool) {
+        let (pos, bytes) = self.end_in_flight(stamp);
         let early = self.early(stamp);
-        let kept: Vec<bool> = early
+        let written_sectors: Vec<bool> = early
             .into_iter()
             .enumerate()
-            .map(|(index, early)| reached(index) || early)
+            .map(|(index, early)| is_written(index) || early)
             .collect();
         let len = self.readable.len();
-        self.readable.put_sectors(pos, &bytes, &kept);
+        self.readable.put_sectors(pos, &bytes, &written_sectors);
         // The write's length change, if any, has the next stamp.
         let own_length = Stamp(stamp.0 + 1);
         self.changes
@@ -140,7 +140,7 @@ impl Image {
         }
         let change = self.changes.iter_mut().find(|change| change.stamp == stamp);
         if let Some(ChangeKind::Write { pending, .. }) = change.map(|change| &mut change.kind) {
-            *pending = kept;
+            *pending = written_sectors;
         }
         self.forget_durable();
     }
@@ -159,16 +159,16 @@ impl Image {
 
     /// Makes every change before `point` durable, except writes that are in flight.
     pub(super) fn sync(&mut self, point: Stamp) {
-        let mut kept = Vec::new();
+        let mut still_pending = Vec::new();
         for change in std::mem::take(&mut self.changes) {
             let is_durable = change.stamp < point && !change.in_flight();
             if is_durable {
                 self.make_durable(&change, |_| true);
             } else {
-                kept.push(change);
+                still_pending.push(change);
             }
         }
-        self.changes = kept;
+        self.changes = still_pending;
     }
 
     /// Returns the file as it would be after a crash now.
@@ -183,12 +183,12 @@ impl Image {
             .iter()
             .filter(|change| change.is_length())
             .count();
-        let mut lengths_kept = rng.usize(..=lengths);
+        let mut surviving_lengths = rng.usize(..=lengths);
         let mut len = self.durable.len();
         for change in &self.changes {
             match &change.kind {
-                ChangeKind::Length(to) if lengths_kept > 0 => {
-                    lengths_kept -= 1;
+                ChangeKind::Length(to) if surviving_lengths > 0 => {
+                    surviving_lengths -= 1;
                     len = *to;
                     after.durable.truncate(len);
                 }
@@ -205,8 +205,8 @@ impl Image {
     pub(super) fn interrupt(&mut self, rng: &mut fastrand::Rng) {
         let in_flight = self.changes.iter().filter(|change| change.in_flight());
         for stamp in in_flight.map(|change| change.stamp).collect::<Vec<_>>() {
-            let is_whole = rng.bool();
-            self.fail_write(stamp, |_| is_whole || rng.bool());
+            let is_complete = rng.bool();
+            self.fail_write(stamp, |_| is_complete || rng.bool());
         }
     }
 
@@ -217,9 +217,9 @@ impl Image {
         self.durable.flip(byte, bit);
         for change in self.changes.iter_mut().filter(|change| !change.in_flight()) {
             if let ChangeKind::Write { pos, bytes, .. } = &mut change.kind
-                && let Some(within) = byte.checked_sub(*pos)
+                && let Some(relative_pos) = byte.checked_sub(*pos)
             {
-                bytes.flip(within, bit);
+                bytes.flip(relative_pos, bit);
             }
         }
     }
@@ -232,7 +232,7 @@ impl Image {
     }
 
     /// Returns the length that the file will have once all pending changes complete.
-    fn longest(&self) -> usize {
+    fn pending_len(&self) -> usize {
         let last = self
             .changes
             .iter()
@@ -244,7 +244,7 @@ impl Image {
         last.unwrap_or(self.readable.len()).max(self.readable.len())
     }
 
-    fn land(&mut self, stamp: Stamp) -> (usize, Content) {
+    fn end_in_flight(&mut self, stamp: Stamp) -> (usize, Content) {
         let change = self.changes.iter_mut().find(|change| change.stamp == stamp);
         match change.map(|change| &mut change.kind) {
             Some(ChangeKind::Write {
@@ -314,9 +314,11 @@ impl Image {
                 pos: at, pending, ..
             } = &mut change.kind
             {
-                let index = |of: usize| (of.saturating_sub(*at) / SECTOR_LEN).min(pending.len());
-                let taken = index(pos)..index(end);
-                pending[taken].fill(false);
+                let index = |position: usize| {
+                    (position.saturating_sub(*at) / SECTOR_LEN).min(pending.len())
+                };
+                let overwritten = index(pos)..index(end);
+                pending[overwritten].fill(false);
             }
         }
     }
@@ -330,7 +332,7 @@ impl Image {
         });
     }
 
-    fn make_durable(&mut self, change: &Change, mut kept: impl FnMut(usize) -> bool) {
+    fn make_durable(&mut self, change: &Change, mut survives: impl FnMut(usize) -> bool) {
         match &change.kind {
             ChangeKind::Length(len) => self.durable.resize(*len),
             ChangeKind::Write {
@@ -340,9 +342,9 @@ impl Image {
                 ..
             } => {
                 let sectors = pending.iter().enumerate();
-                let kept = sectors.map(|(index, pending)| *pending && kept(index));
-                let kept: Vec<bool> = kept.collect();
-                self.durable.put_sectors(*pos, bytes, &kept);
+                let survives = sectors.map(|(index, pending)| *pending && survives(index));
+                let survives: Vec<bool> = survives.collect();
+                self.durable.put_sectors(*pos, bytes, &survives);
             }
         }
     }
@@ -384,7 +386,7 @@ mod tests {
     /// Returns the distinct outcomes of many crashes, each as one byte per sector.
     fn crashes(image: &Image) -> Vec<Vec<u8>> {
         let mut rng = fastrand::Rng::with_seed(7);
-        let mut seen: Vec<_> = (0..200)
+        let mut outcomes: Vec<_> = (0..200)
             .map(|_| {
                 let after = image.crash(&mut rng).readable().to_vec();
                 let sectors = after.chunks(SECTOR_LEN);
@@ -399,9 +401,9 @@ mod tests {
                     .collect()
             })
             .collect();
-        seen.sort();
-        seen.dedup();
-        seen
+        outcomes.sort();
+        outcomes.dedup();
+        outcomes
     }
 
     #[test]
@@ -415,11 +417,11 @@ mod tests {
     fn a_crash_may_lose_sectors_and_length_of_an_unsynced_write() {
         let mut image = Image::default();
         write(&mut image, 0, 1, false);
-        let seen = crashes(&image);
-        assert!(seen.contains(&vec![]), "the length may be lost");
+        let outcomes = crashes(&image);
+        assert!(outcomes.contains(&vec![]), "the length may be lost");
         let mixed = |sectors: &&Vec<u8>| sectors.contains(&0) && sectors.contains(&1);
         assert!(
-            seen.iter().filter(mixed).count() > 20,
+            outcomes.iter().filter(mixed).count() > 20,
             "sectors are kept one by one"
         );
     }
@@ -444,9 +446,10 @@ mod tests {
         let mut image = Image::default();
         write(&mut image, 0, 1, true);
         image.begin_write(0, &page(2, 1), || false);
-        let seen = crashes(&image);
+        let outcomes = crashes(&image);
         assert!(
-            seen.iter()
+            outcomes
+                .iter()
                 .any(|sectors| sectors.contains(&1) && sectors.contains(&2))
         );
         assert!(image.writing(0, 1) && !image.writing(BLOCK_LEN, 1));
@@ -519,7 +522,7 @@ mod tests {
         write(&mut image, 0, 1, false);
         image.begin_write(BLOCK_LEN, &page(2, 1), || false);
         image.sync(image.sync_point());
-        let seen = crashes(&image);
-        assert!(seen.len() > 1 && seen.iter().all(|sectors| sectors[..8] == [1; 8]));
+        let outcomes = crashes(&image);
+        assert!(outcomes.len() > 1 && outcomes.iter().all(|sectors| sectors[..8] == [1; 8]));
     }
 }

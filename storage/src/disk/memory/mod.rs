@@ -86,7 +86,7 @@ impl MemoryDisk {
         let mut state = self.state.borrow_mut();
         state.crashed = true;
         let after = Self::with_tree(state.tree.crash(rng), rng.u64(..));
-        after.state.borrow_mut().faults = state.faults.lasting();
+        after.state.borrow_mut().faults = state.faults.persistent();
         after
     }
 
@@ -98,7 +98,7 @@ impl MemoryDisk {
         let mut state = self.state.borrow_mut();
         state.crashed = true;
         let after = Self::with_tree(state.tree.kill(rng), rng.u64(..));
-        after.state.borrow_mut().faults = state.faults.lasting();
+        after.state.borrow_mut().faults = state.faults.persistent();
         after
     }
 
@@ -145,8 +145,8 @@ impl MemoryDisk {
 
     /// Simulates other processes that constantly fill and free the device, so that each allocation
     /// finds at most a few free blocks.
-    pub fn set_crowded(&self, is_crowded: bool) {
-        self.state.borrow_mut().faults.crowded = is_crowded;
+    pub fn set_nearly_full(&self, is_crowded: bool) {
+        self.state.borrow_mut().faults.is_nearly_full = is_crowded;
     }
 
     /// Sets the total capacity in bytes; `None` means unlimited. Existing data is kept.
@@ -246,7 +246,8 @@ impl MemoryDisk {
     /// Starts an operation. Never completes if the disk has stopped.
     async fn begin(&self, operation: Operation, path: &Path) -> Result<(), DiskError> {
         self.point().await;
-        if operation != Operation::Write && self.state.borrow_mut().faults.strikes(operation, path)
+        if operation != Operation::Write
+            && self.state.borrow_mut().faults.should_fail(operation, path)
         {
             return Err(error(operation, path, io_error()));
         }
@@ -261,7 +262,7 @@ impl MemoryDisk {
             state.points += 1;
             match &mut state.faults.crash_in {
                 Some(0) => state.crashed = true,
-                Some(left) => *left -= 1,
+                Some(remaining) => *remaining -= 1,
                 None => {}
             }
             state.crashed
@@ -283,7 +284,7 @@ impl MemoryDisk {
     }
 
     /// Runs a directory operation, with one I/O point before the change and one after.
-    async fn change_names<T>(
+    async fn run_dir_operation<T>(
         &self,
         operation: Operation,
         path: &Path,
@@ -315,14 +316,14 @@ impl State {
 
     /// Whether there is space for the file `id` to grow to `len` bytes.
     fn fits(&mut self, id: NodeId, len: u64) -> bool {
-        let more = len.saturating_sub(self.tree.image(id).allocated());
-        if more == 0 {
+        let growth = len.saturating_sub(self.tree.image(id).allocated());
+        if growth == 0 {
             return true;
         }
-        if self.faults.crowded && more > self.rng.u64(..CROWDED_FREE) {
+        if self.faults.is_nearly_full && growth > self.rng.u64(..CROWDED_FREE) {
             return false;
         }
-        let fits = |capacity| self.tree.allocated().saturating_add(more) <= capacity;
+        let fits = |capacity| self.tree.allocated().saturating_add(growth) <= capacity;
         self.faults.capacity.is_none_or(fits)
     }
 }
@@ -379,8 +380,8 @@ impl Disk for MemoryDisk {
             .into_iter()
             .filter(|dir| dir.file_name().is_some())
         {
-            let make = |tree: &mut Tree| tree.create_dir(dir);
-            self.change_names(Operation::CreateDir, dir, make, || {
+            let create = |tree: &mut Tree| tree.create_dir(dir);
+            self.run_dir_operation(Operation::CreateDir, dir, create, || {
                 Event::CreateDir(dir.to_owned())
             })
             .await?;
@@ -393,21 +394,21 @@ impl Disk for MemoryDisk {
 
     async fn list(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         self.begin(Operation::List, path).await?;
-        let found = self.tree().list(path);
+        let entries = self.tree().list(path);
         self.point().await;
-        found.map_err(|source| error(Operation::List, path, source))
+        entries.map_err(|source| error(Operation::List, path, source))
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
         let change = |tree: &mut Tree| tree.rename(from, to);
         let event = || Event::Rename(from.to_owned(), to.to_owned());
-        self.change_names(Operation::Rename, from, change, event)
+        self.run_dir_operation(Operation::Rename, from, change, event)
             .await
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         let change = |tree: &mut Tree| tree.remove_file(path);
-        self.change_names(Operation::Remove, path, change, || {
+        self.run_dir_operation(Operation::Remove, path, change, || {
             Event::RemoveFile(path.to_owned())
         })
         .await
@@ -416,7 +417,7 @@ impl Disk for MemoryDisk {
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
         let entries = match self.list(path).await {
             Err(error) if error.is_not_found() => return Ok(()),
-            found => found?,
+            result => result?,
         };
         for entry in entries {
             let child = path.join(&entry.name);
@@ -427,7 +428,7 @@ impl Disk for MemoryDisk {
             }
         }
         let change = |tree: &mut Tree| tree.remove_dir(path);
-        self.change_names(Operation::Remove, path, change, || {
+        self.run_dir_operation(Operation::Remove, path, change, || {
             Event::RemoveDir(path.to_owned())
         })
         .await

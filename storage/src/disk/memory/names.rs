@@ -83,11 +83,11 @@ impl Tree {
 
     /// Creates an empty file.
     pub(super) fn create(&mut self, path: &Path) -> io::Result<NodeId> {
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.resolve_parent(path)?;
         if self.dirs[&dir].now.contains_key(&name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let id = self.fresh_id();
+        let id = self.allocate_id();
         self.files.insert(id, Image::default());
         self.change(vec![Edit {
             dir,
@@ -102,9 +102,9 @@ impl Tree {
         let (dir, name) = match self.find(path) {
             Ok(Entry::Dir(_)) => return Ok(false),
             Ok(Entry::File(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
-            Err(_) => self.place(path)?,
+            Err(_) => self.resolve_parent(path)?,
         };
-        let id = self.fresh_id();
+        let id = self.allocate_id();
         self.dirs.insert(id, Names::default());
         self.change(vec![Edit {
             dir,
@@ -125,8 +125,8 @@ impl Tree {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let entry = self.find(from)?;
-        let (from_dir, from_name) = self.place(from)?;
-        let (to_dir, to_name) = self.place(to)?;
+        let (from_dir, from_name) = self.resolve_parent(from)?;
+        let (to_dir, to_name) = self.resolve_parent(to)?;
         if let Some(Entry::Dir(_)) = self.dirs[&to_dir].now.get(&to_name) {
             return Err(io::ErrorKind::IsADirectory.into());
         }
@@ -147,7 +147,7 @@ impl Tree {
 
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         self.file(path)?;
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.resolve_parent(path)?;
         self.change(vec![Edit {
             dir,
             name,
@@ -161,7 +161,7 @@ impl Tree {
         if !self.dirs[&self.dir(path)?].now.is_empty() {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        let (dir, name) = self.place(path)?;
+        let (dir, name) = self.resolve_parent(path)?;
         self.change(vec![Edit {
             dir,
             name,
@@ -219,8 +219,8 @@ impl Tree {
         let mut after = self.clone();
         let mut cut = BTreeSet::new();
         for change in std::mem::take(&mut after.changes) {
-            let orphan = change.iter().any(|edit| cut.contains(&edit.dir));
-            if orphan || rng.bool() {
+            let is_orphan = change.iter().any(|edit| cut.contains(&edit.dir));
+            if is_orphan || rng.bool() {
                 cut.extend(change.iter().map(|edit| edit.dir));
             } else {
                 after.make_durable(&change);
@@ -282,7 +282,7 @@ impl Tree {
         }
     }
 
-    fn fresh_id(&mut self) -> NodeId {
+    fn allocate_id(&mut self) -> NodeId {
         self.next_id += 1;
         NodeId(self.next_id - 1)
     }
@@ -311,7 +311,7 @@ impl Tree {
     }
 
     /// Returns the parent directory and the file name of `path`, which need not exist.
-    fn place(&self, path: &Path) -> io::Result<(NodeId, String)> {
+    fn resolve_parent(&self, path: &Path) -> io::Result<(NodeId, String)> {
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.ok_or(io::ErrorKind::InvalidInput)?;
         let dir = self.dir(path.parent().unwrap_or(Path::new("")))?;

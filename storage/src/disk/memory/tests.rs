@@ -44,10 +44,10 @@ fn confirmed_writes_survive_a_crash_at_every_point() {
         let ended = LocalTasks::new(1).block_on(workload(disk.clone(), Rc::clone(&confirmed)));
         assert!(ended.is_err() && disk.is_crashed());
         let after = disk.crash(&mut fastrand::Rng::with_seed(point));
-        let found = after.content(Path::new("/log/file")).unwrap_or_default();
+        let content = after.content(Path::new("/log/file")).unwrap_or_default();
         for block in 0..usize::from(*confirmed.borrow()) {
             let expected = [block as u8 + 1; BLOCK_LEN];
-            assert!(found[block * BLOCK_LEN..][..BLOCK_LEN] == expected);
+            assert!(content[block * BLOCK_LEN..][..BLOCK_LEN] == expected);
         }
     }
 }
@@ -61,9 +61,9 @@ fn a_disk_that_ignores_sync_loses_confirmed_writes() {
         run(seed, workload(disk.clone(), Rc::clone(&confirmed)));
         assert_eq!(*confirmed.borrow(), 10);
         let after = disk.crash(&mut fastrand::Rng::with_seed(seed));
-        let found = after.content(Path::new("/log/file")).unwrap();
-        let whole: Vec<u8> = (1..=10).flat_map(|fill| [fill; BLOCK_LEN]).collect();
-        found != whole
+        let content = after.content(Path::new("/log/file")).unwrap();
+        let expected: Vec<u8> = (1..=10).flat_map(|fill| [fill; BLOCK_LEN]).collect();
+        content != expected
     });
     assert!(lost);
 }
@@ -134,9 +134,9 @@ fn bit_rot_changes_only_the_given_bit() {
     corrupted.flip(Path::new("/file"), 100, 3).unwrap();
     let after = corrupted.crash(&mut fastrand::Rng::with_seed(5));
     for disk in [corrupted, after] {
-        let found = disk.content(Path::new("/file")).unwrap();
-        let ones: Vec<_> = (0..BLOCK_LEN).filter(|at| found[*at] != 0).collect();
-        assert_eq!((ones, found[100]), (vec![100], 8));
+        let content = disk.content(Path::new("/file")).unwrap();
+        let flipped: Vec<_> = (0..BLOCK_LEN).filter(|at| content[*at] != 0).collect();
+        assert_eq!((flipped, content[100]), (vec![100], 8));
     }
 }
 
@@ -148,9 +148,9 @@ fn every_recorded_prefix_can_be_seen() {
     assert_eq!(disk.recorded(), 12, "a directory, a file and ten writes");
     for changes in 0..=disk.recorded() {
         let prefix = disk.prefix(changes, 0);
-        let found = prefix.content(Path::new("/log/file"));
+        let content = prefix.content(Path::new("/log/file"));
         let expected = changes.checked_sub(2).map(|blocks| blocks * BLOCK_LEN);
-        assert_eq!(found.ok().map(|bytes| bytes.len()), expected);
+        assert_eq!(content.ok().map(|bytes| bytes.len()), expected);
     }
 }
 

@@ -27,19 +27,19 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`DiskError`]; the next recovery then scans the active segment.
     pub async fn checkpoint(&self) -> Result<(), DiskError> {
-        let _alone = (
-            self.shared.device.enter().await,
+        let _guards = (
+            self.shared.device_gate.enter().await,
             self.shared.ahead.enter().await,
         );
         let (base, len, end) = {
             let mut state = self.shared.state.borrow_mut();
-            let is_sound =
+            let is_healthy =
                 state.latch.is_none() && state.suspects.is_empty() && !state.needs_repair;
             let is_complete = |it: &&Segment| {
                 matches!(it.stage, Stage::Open) && it.has_file && it.end == state.appender.in_log()
             };
             let last = state.segments.back().filter(is_complete).cloned();
-            let Some(mut last) = last.filter(|_| is_sound) else {
+            let Some(mut last) = last.filter(|_| is_healthy) else {
                 return Ok(());
             };
             state.truncating = Some(last.end);
@@ -99,7 +99,7 @@ impl<D: Disk> Recovery<'_, D> {
             .as_ref()
             .get(segment.data_end.in_block()..)
             .unwrap_or_default();
-        let mut scanner = Scanner::inside(self.seed, segment.data_end, segment.end);
+        let mut scanner = Scanner::starting_at(self.seed, segment.data_end, segment.end);
         let Step::Item(_, Item::Write(header)) = scanner.step(rest, true) else {
             return Ok(None);
         };

@@ -5,12 +5,12 @@ use super::Recovery;
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::footer::Trailer;
 use crate::layout::{
-    CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, KEPT_SUFFIX, LOST_FILE, NEW_LOST_FILE,
+    CHECKPOINT_FILE, CLEAN_SUFFIX, DAMAGED_SUFFIX, KEEP_MARKER_SUFFIX, LOST_FILE, NEW_LOST_FILE,
     NEW_START_FILE, START_FILE, START_MARKER_SUFFIX, damaged_name, offset_in, segment_base,
     segment_name, start_marker_name,
 };
 use crate::log::seal::SPARE_SUFFIX;
-use crate::log::set_aside::SetAside;
+use crate::log::set_aside::TruncationBackup;
 use crate::planted::{Planted, is_planted};
 use crate::position::Position;
 use crate::segment::{Segment, Stage};
@@ -35,15 +35,15 @@ impl<D: Disk> Recovery<'_, D> {
                 self.start_markers.push(start);
                 continue;
             }
-            if let Some(file) = SetAside::parse(&entry.name) {
-                self.set_aside.push(file);
+            if let Some(file) = TruncationBackup::parse(&entry.name) {
+                self.backups.push(file);
                 continue;
             }
             self.has_checkpoint |= entry.name == CHECKPOINT_FILE;
             match segment_base(&entry.name) {
                 Some(base) if !entry.is_dir => bases.push(base),
                 _ if entry.name == START_FILE || entry.name.ends_with(DAMAGED_SUFFIX) => {}
-                _ if entry.name.ends_with(KEPT_SUFFIX) => {}
+                _ if entry.name.ends_with(KEEP_MARKER_SUFFIX) => {}
                 _ if entry.name == LOST_FILE => self.has_lost_file = true,
                 _ if entry.name == NEW_START_FILE
                     || entry.name == NEW_LOST_FILE
@@ -52,7 +52,7 @@ impl<D: Disk> Recovery<'_, D> {
                 {
                     self.obsolete.push(path);
                 }
-                _ => self.note(format!("{} is not a log file", path.display())),
+                _ => self.add_note(format!("{} is not a log file", path.display())),
             }
         }
         bases.sort_unstable();
@@ -78,17 +78,17 @@ impl<D: Disk> Recovery<'_, D> {
         files: Vec<SegmentFile>,
     ) -> Result<Vec<SegmentFile>, DiskError> {
         let (mut compacted, mut merged) = (Offset::ZERO..Offset::ZERO, Vec::new());
-        let mut left = files;
-        left.retain(|file| {
-            let stays = file.base >= compacted.end;
+        let mut remaining = files;
+        remaining.retain(|file| {
+            let should_retain = file.base >= compacted.end;
             match &file.trailer {
-                _ if !stays => merged.push((compacted.clone(), file.base)),
+                _ if !should_retain => merged.push((compacted.clone(), file.base)),
                 Some(trailer) if trailer.compacted_to > Offset::ZERO => {
                     compacted = file.base..trailer.next
                 }
                 _ => {}
             }
-            stays
+            should_retain
         });
         for sources in merged.chunk_by(|a, b| a.0 == b.0) {
             // The compacted segment's name may not be durable yet.
@@ -104,20 +104,20 @@ impl<D: Disk> Recovery<'_, D> {
                 let path = self.dir.join(&name);
                 if scanned.scanner.expected() >= end {
                     self.storage.disk.remove_file(&path).await?;
-                    self.note(format!("{name}: left over from a compaction, removed"));
+                    self.add_note(format!("{name}: left over from a compaction, removed"));
                 } else {
-                    let kept = damaged_name(base, Position::ZERO);
+                    let backup_name = damaged_name(base, Position::ZERO);
                     self.storage
                         .disk
-                        .rename(&path, &self.dir.join(&kept))
+                        .rename(&path, &self.dir.join(&backup_name))
                         .await?;
-                    self.note(format!(
-                        "{name}: its compacted copy is damaged, so it is kept as {kept}"
+                    self.add_note(format!(
+                        "{name}: its compacted copy is damaged, so it is kept as {backup_name}"
                     ));
                 }
             }
         }
-        Ok(left)
+        Ok(remaining)
     }
 
     /// Excludes obsolete segments: those removed by a truncation that a crash interrupted, newest
@@ -135,18 +135,18 @@ impl<D: Disk> Recovery<'_, D> {
                 self.storage.disk.sync_dir(self.dir).await?;
             }
         }
-        let live = self.first_kept(&files);
-        let below = files
+        let live = self.first_retained(&files);
+        let obsolete_paths = files
             .drain(..live)
             .map(|file| self.dir.join(segment_name(file.base)));
-        self.obsolete.extend(below);
+        self.obsolete.extend(obsolete_paths);
         Ok(files)
     }
 
     /// Returns the index of the first segment to keep, normally the one that contains the local
     /// start. Its predecessor is also kept if nothing else records the state at its end, as when
     /// the start had moved but the segment was not yet deleted. Retention deletes it later.
-    fn first_kept(&self, files: &[SegmentFile]) -> usize {
+    fn first_retained(&self, files: &[SegmentFile]) -> usize {
         let local_start = self.start.local_start();
         if let (Some(_), Some(deleted)) = (&self.start.tier, &self.start.deleted)
             && deleted.end == local_start
@@ -154,17 +154,17 @@ impl<D: Disk> Recovery<'_, D> {
             // The footer of a leftover segment may lack the epochs of later evicted ones.
             return files.partition_point(|file| file.base < local_start);
         }
-        let below = files.partition_point(|file| file.base <= local_start);
-        let Some(live) = below.checked_sub(1) else {
+        let upper_bound = files.partition_point(|file| file.base <= local_start);
+        let Some(live) = upper_bound.checked_sub(1) else {
             return 0;
         };
-        let (base, noted) = (files[live].base, self.start.deleted.as_ref());
-        if live == 0 || noted.is_some_and(|deleted| deleted.end == base) {
+        let (base, recorded) = (files[live].base, self.start.deleted.as_ref());
+        if live == 0 || recorded.is_some_and(|deleted| deleted.end == base) {
             return live;
         }
         let before = &files[live - 1].trailer;
-        let leads_up = before.is_some_and(|trailer| trailer.next == base);
-        live - usize::from(leads_up)
+        let is_contiguous = before.is_some_and(|trailer| trailer.next == base);
+        live - usize::from(is_contiguous)
     }
 
     /// Returns the recorded start of the log if the first segment begins above it. Neither a request
@@ -194,7 +194,7 @@ impl<D: Disk> Recovery<'_, D> {
         self.open(base, OpenMode::CreateNew(Durability::OnSync))
             .await?;
         self.storage.disk.sync_dir(self.dir).await?;
-        self.note(format!("the segment with offset {base} is missing"));
+        self.add_note(format!("the segment with offset {base} is missing"));
         Ok(SegmentFile {
             base,
             trailer: None,
@@ -210,7 +210,7 @@ impl<D: Disk> Recovery<'_, D> {
             segment.has_file = true;
             if let Some(trailer) = file
                 .trailer
-                .filter(|t| self.is_kept(t) && !self.is_suspect(file.base))
+                .filter(|t| self.survives_truncation(t) && !self.is_suspect(file.base))
             {
                 apply_trailer(&mut segment, &trailer);
             }
@@ -218,7 +218,7 @@ impl<D: Disk> Recovery<'_, D> {
             let (end, data_end) = (segment.end, segment.data_end);
             self.segments.push_back(segment);
             if gap {
-                self.reject(
+                self.latch_on_damage(
                     n,
                     end,
                     data_end,
@@ -230,7 +230,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Whether a sealed segment is unaffected by a pending truncation.
-    fn is_kept(&self, trailer: &Trailer) -> bool {
+    fn survives_truncation(&self, trailer: &Trailer) -> bool {
         self.start.truncate_to.is_none_or(|to| trailer.next <= to)
     }
 

@@ -15,7 +15,7 @@ use super::{Recovery, ReplayState};
 use crate::disk::{BLOCK_LEN, Disk, DiskError, Durability, File, OpenMode};
 use crate::filler::{Damage, Filler};
 use crate::layout::{LOST_FILE, NEW_LOST_FILE, damaged_name, segment_name};
-use crate::lost_file::{self, Lost, MAX_LOST_FILE_LEN};
+use crate::lost_file::{self, LostRange, MAX_LOST_FILE_LEN};
 use crate::recovery::{Decision, Role, Truncation, decide};
 use crate::storage::Shared;
 use millrace_model::{LeaderEpoch, Offset};
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The I/O size for copying and overwriting.
-const PIECE_LEN: usize = 1 << 20;
+const CHUNK_LEN: usize = 1 << 20;
 
 /// The state of a recovery that skips damage.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl<D: Disk> Recovery<'_, D> {
             .page;
         match lost_file::decode(page.as_ref(), self.seed) {
             Ok(lost) => self.lost = lost,
-            Err(error) => self.note(format!(
+            Err(error) => self.add_note(format!(
                 "{} is damaged ({error}): lost records can no longer be reported",
                 path.display()
             )),
@@ -74,17 +74,17 @@ impl<D: Disk> Recovery<'_, D> {
                 repair_plan.ends.insert(file.base, trailer.next);
             }
         }
-        let mut whole: Vec<SegmentFile> = Vec::with_capacity(files.len());
+        let mut contiguous: Vec<SegmentFile> = Vec::with_capacity(files.len());
         for file in files {
-            let end = whole.last().and_then(|last| last.trailer.as_ref());
+            let end = contiguous.last().and_then(|last| last.trailer.as_ref());
             if let Some(base) = end.map(|trailer| trailer.next)
                 && base < file.base
             {
-                whole.push(self.create_placeholder(base).await?);
+                contiguous.push(self.create_placeholder(base).await?);
             }
-            whole.push(file);
+            contiguous.push(file);
         }
-        Ok(whole)
+        Ok(contiguous)
     }
 
     /// Whether the segment must be scanned despite a valid trailer.
@@ -165,14 +165,14 @@ impl<D: Disk> Recovery<'_, D> {
                 bytes: from..to,
                 offsets: finding.expected..next,
                 epoch,
-                begins_write: !scanner.is_in_write(),
+                needs_write_header: !scanner.is_in_write(),
             }),
             // No valid data follows, so the lost range extends to the segment's end.
             (None, Some(end)) => Some(Damage {
                 bytes: from..from.plus(Damage::min_len(&(finding.expected..end))),
                 offsets: finding.expected..end,
                 epoch,
-                begins_write: true,
+                needs_write_header: true,
             }),
             (None, None) => None,
         })
@@ -181,9 +181,9 @@ impl<D: Disk> Recovery<'_, D> {
     async fn skip(&mut self, base: Offset, damage: &Damage) -> Result<(), DiskError> {
         let Damage { bytes, offsets, .. } = damage;
         let file = self.open(base, OpenMode::Write(Durability::OnSync)).await?;
-        self.keep_damaged(&file, base, damage).await?;
+        self.back_up_damaged(&file, base, damage).await?;
         if offsets.start < offsets.end {
-            let lost = Lost {
+            let lost = LostRange {
                 from: offsets.start,
                 to: offsets.end,
                 segment: base,
@@ -194,7 +194,7 @@ impl<D: Disk> Recovery<'_, D> {
             self.record_lost(lost).await?;
         }
         self.fill(&file, damage).await?;
-        self.note(format!(
+        self.add_note(format!(
             "{}: {} bytes at {} were damaged; offsets {} to {} are skipped",
             segment_name(base),
             bytes.end.since(bytes.start),
@@ -206,7 +206,7 @@ impl<D: Disk> Recovery<'_, D> {
     }
 
     /// Copies the damaged bytes to a separate file, unless it already exists or the disk is full.
-    async fn keep_damaged(
+    async fn back_up_damaged(
         &self,
         file: &D::File,
         base: Offset,
@@ -220,7 +220,7 @@ impl<D: Disk> Recovery<'_, D> {
             let from = damage.bytes.start.block_floor();
             let (mut at, end) = (from, damage.bytes.end.block_ceil());
             while at < end {
-                let len = end.since(at).min(PIECE_LEN);
+                let len = end.since(at).min(CHUNK_LEN);
                 let page = file.read_at(at.0, len).await?;
                 if page.as_ref().is_empty() {
                     break;
@@ -243,11 +243,11 @@ impl<D: Disk> Recovery<'_, D> {
         }
     }
 
-    async fn record_lost(&mut self, lost: Lost) -> Result<(), DiskError> {
+    async fn record_lost(&mut self, lost: LostRange) -> Result<(), DiskError> {
         let start = self.start.log_start;
-        self.lost.retain(|known| {
-            let is_same = known.from < lost.to && lost.from < known.to;
-            known.to > start && !is_same
+        self.lost.retain(|existing| {
+            let is_same = existing.from < lost.to && lost.from < existing.to;
+            existing.to > start && !is_same
         });
         self.lost.push(lost);
         self.lost.sort_unstable_by_key(|lost| lost.from);
@@ -260,7 +260,7 @@ impl<D: Disk> Recovery<'_, D> {
         let filler = Filler::new(damage, self.seed, file.len().await?, self.now);
         let mut at = from.block_floor();
         while at < to {
-            let len = to.block_ceil().since(at).min(PIECE_LEN);
+            let len = to.block_ceil().since(at).min(CHUNK_LEN);
             let page = file.read_at(at.0, len).await?;
             let mut piece = page.as_ref().to_vec();
             piece.resize(len, 0);
@@ -281,7 +281,7 @@ pub(in crate::log) async fn write_lost_file<D: Disk>(
     storage: &Shared<D>,
     dir: &Path,
     seed: u32,
-    lost: &[Lost],
+    lost: &[LostRange],
 ) -> Result<(), DiskError> {
     let (disk, new) = (&storage.disk, dir.join(NEW_LOST_FILE));
     match disk.remove_file(&new).await {
@@ -297,4 +297,4 @@ pub(in crate::log) async fn write_lost_file<D: Disk>(
     disk.sync_dir(dir).await
 }
 
-const _: () = assert!(PIECE_LEN.is_multiple_of(BLOCK_LEN));
+const _: () = assert!(CHUNK_LEN.is_multiple_of(BLOCK_LEN));

@@ -51,20 +51,23 @@ impl<D: Disk> LogCopy<D> {
     }
 
     /// Durably copies what the segments contain now. `end` rounds the end of the active segment to a
-    /// block. `pace` receives the length of each chunk and the progress before it.
+    /// block. `throttle` receives the length of each chunk and the progress before it.
     pub(super) async fn copy_segments(
         &mut self,
         end: fn(Position) -> Position,
-        pace: &mut impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
+        throttle: &mut impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, DiskError> {
-        let wanted = self.lengths(end);
-        let stale = self.copied.keys().filter(|key| !wanted.contains_key(key));
+        let target_lengths = self.lengths(end);
+        let stale = self
+            .copied
+            .keys()
+            .filter(|key| !target_lengths.contains_key(key));
         for key in stale.copied().collect::<Vec<_>>() {
             self.target.disk.remove_file(&self.path(key)).await?;
             self.copied.remove(&key);
         }
-        for (key, len) in wanted {
-            if self.copy_segment(key, len, pace).await?.is_break() {
+        for (key, len) in target_lengths {
+            if self.copy_segment(key, len, throttle).await?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -118,7 +121,7 @@ impl<D: Disk> LogCopy<D> {
         &mut self,
         key: SegmentKey,
         len: u64,
-        pace: &mut impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
+        throttle: &mut impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, DiskError> {
         let mode = match self.copied.get(&key) {
             Some(copied) if *copied >= len => return Ok(ControlFlow::Continue(())),
@@ -129,7 +132,7 @@ impl<D: Disk> LogCopy<D> {
         let mut at = *self.copied.entry(key).or_default();
         while at < len {
             let chunk = CHUNK_LEN.min(len - at);
-            if pace(chunk, self.progress()).await.is_break() {
+            if throttle(chunk, self.progress()).await.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
             let Some(page) = self.read(key, at, chunk as usize).await? else {
@@ -150,7 +153,7 @@ impl<D: Disk> LogCopy<D> {
         at: u64,
         len: usize,
     ) -> Result<Option<D::Page>, DiskError> {
-        let read = match self.log.file_as(key).await {
+        let read = match self.log.open_version(key).await {
             Ok(Some(file)) => file.read_at(at, len).await,
             Ok(None) => return Ok(None),
             Err(error) => Err(error),

@@ -74,30 +74,30 @@ impl<D: Disk> LogMove<D> {
         Ok(())
     }
 
-    /// Copies what the logs contain now. Before each chunk, `pace` receives its length and the
-    /// progress. The move must be dropped if `pace` breaks.
+    /// Copies what the logs contain now. Before each chunk, `throttle` receives its length and the
+    /// progress. The move must be dropped if `throttle` breaks.
     ///
     /// # Errors
     /// [`ChangeError`] if a log is read-only or a disk fails.
     pub async fn copy(
         &mut self,
-        mut pace: impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
+        mut throttle: impl AsyncFnMut(u64, MoveProgress) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, ChangeError> {
         for index in 0..self.copies.len() {
-            let (all, copy) = (self.progress(), &mut self.copies[index]);
+            let (total, copy) = (self.progress(), &mut self.copies[index]);
             let before = copy.progress();
-            let mut pace = async |len, now: MoveProgress| {
+            let mut throttle = async |len, now: MoveProgress| {
                 let progress = MoveProgress {
-                    copied_bytes: all.copied_bytes - before.copied_bytes + now.copied_bytes,
-                    remaining_bytes: all.remaining_bytes - before.remaining_bytes
+                    copied_bytes: total.copied_bytes - before.copied_bytes + now.copied_bytes,
+                    remaining_bytes: total.remaining_bytes - before.remaining_bytes
                         + now.remaining_bytes,
-                    offset_lag: all.offset_lag - before.offset_lag + now.offset_lag,
+                    offset_lag: total.offset_lag - before.offset_lag + now.offset_lag,
                 };
-                pace(len, progress).await
+                throttle(len, progress).await
             };
             copy.log.is_read_only()?;
             if copy
-                .copy_segments(Position::block_floor, &mut pace)
+                .copy_segments(Position::block_floor, &mut throttle)
                 .await?
                 .is_break()
             {
@@ -110,17 +110,17 @@ impl<D: Disk> LogMove<D> {
     /// Returns the progress of all logs together.
     #[must_use]
     pub fn progress(&self) -> MoveProgress {
-        let mut all = MoveProgress::default();
-        for one in self.copies.iter().map(LogCopy::progress) {
-            all.copied_bytes += one.copied_bytes;
-            all.remaining_bytes += one.remaining_bytes;
-            all.offset_lag += one.offset_lag;
+        let mut total = MoveProgress::default();
+        for progress in self.copies.iter().map(LogCopy::progress) {
+            total.copied_bytes += progress.copied_bytes;
+            total.remaining_bytes += progress.remaining_bytes;
+            total.offset_lag += progress.offset_lag;
         }
-        all
+        total
     }
 
     /// Writes the logs' journaled frames to their files, and pauses their writes. The future must be
-    /// driven to completion. When the pause ends, the caller checks [`Log::wants_writer`].
+    /// driven to completion. When the pause ends, the caller checks [`Log::needs_writer`].
     ///
     /// # Errors
     /// [`ChangeError`] if a log is read-only, or has no space for its journaled frames.
@@ -154,9 +154,9 @@ impl<D: Disk> PausedMove<D> {
     pub async fn copy_rest(mut self) -> Result<CopiedMove<D>, DiskError> {
         let target = Rc::clone(&self.moving.target.shared);
         for copy in &mut self.moving.copies {
-            let mut unpaced = async |_, _| ControlFlow::Continue(());
+            let mut unthrottled = async |_, _| ControlFlow::Continue(());
             let _ = copy
-                .copy_segments(Position::block_ceil, &mut unpaced)
+                .copy_segments(Position::block_ceil, &mut unthrottled)
                 .await?;
             copy.copy_other_files().await?;
             target.disk.sync_dir(&copy.dir).await?;
@@ -192,10 +192,10 @@ impl<D: Disk> CopiedMove<D> {
         let recorded = record.await;
         for copy in copies {
             match recorded {
-                Ok(()) => copy.log.continue_in(copy),
+                Ok(()) => copy.log.switch_storage(copy),
                 Err(_) => copy
                     .log
-                    .shut("its move to another directory could not be recorded"),
+                    .latch_permanently("its move to another directory could not be recorded"),
             }
         }
         recorded
@@ -203,12 +203,12 @@ impl<D: Disk> CopiedMove<D> {
 }
 
 impl<D: Disk> Log<D> {
-    fn continue_in(&self, copy: &LogCopy<D>) {
+    fn switch_storage(&self, copy: &LogCopy<D>) {
         let (shared, target, id) = (&self.shared, &copy.target, self.id());
         // With new keys, a reader that is opening a source file discards it and retries.
         let number = shared.number.replace(target.number());
         shared.storage.files.close_log(number);
-        shared.storage.cache.forget_log(number);
+        shared.storage.cache.evict_log(number);
         shared.forget_spares();
         if let Some(journal) = shared.storage.journal() {
             journal.forget(id);

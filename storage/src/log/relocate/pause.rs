@@ -3,7 +3,7 @@
 use crate::disk::Disk;
 use crate::log::Log;
 use crate::log::last_block::LastBlock;
-use crate::watch::{Pass, either};
+use crate::watch::{GateGuard, either};
 use crate::{ChangeError, Latch};
 
 /// The state of a log's writes. The journal is used only while they are running.
@@ -19,7 +19,7 @@ pub(crate) enum Writes {
 /// Keeps the files unchanged until it is dropped.
 pub(super) struct Pause<D: Disk> {
     log: Log<D>,
-    gates: Vec<Pass>,
+    gates: Vec<GateGuard>,
 }
 
 impl<D: Disk> Pause<D> {
@@ -32,7 +32,7 @@ impl<D: Disk> Pause<D> {
         };
         shared.state.borrow_mut().writes = Writes::Pausing;
         if let Some(journal) = shared.storage.journal() {
-            journal.leave(log);
+            journal.dequeue(log);
         }
         // A busy writer never releases the gate.
         let parked = async {
@@ -40,10 +40,10 @@ impl<D: Disk> Pause<D> {
                 log.changed().await;
             }
         };
-        let entered = async { pause.gates.push(shared.device.enter().await) };
+        let entered = async { pause.gates.push(shared.device_gate.enter().await) };
         either(parked, entered).await;
         while log.depends_on_journal() && !log.is_latched() {
-            log.drain_by(1, LastBlock::Write).await;
+            log.drain_up_to(1, LastBlock::Write).await;
         }
         pause.gates.push(shared.ahead.enter().await);
         pause.gates.push(shared.changes.enter().await);
@@ -60,7 +60,7 @@ impl<D: Disk> Drop for Pause<D> {
         let shared = &self.log.shared;
         shared.state.borrow_mut().writes = Writes::Running;
         self.gates.clear();
-        if shared.state.borrow().is_lost() && !shared.device.is_taken() {
+        if shared.state.borrow().has_unwritable_frames() && !shared.device_gate.is_locked() {
             self.log.roll_back();
         }
         shared.watch.notify();

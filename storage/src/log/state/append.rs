@@ -12,7 +12,7 @@ use crate::{AppendError, Appended, Latch};
 use millrace_model::{FRAME_HEADER_LEN, Frame, MAX_FRAME_LEN, ProducedFrame, Timestamp};
 
 /// The number of producers above which they expire during a copy, and not only in maintenance.
-const MANY_PRODUCERS: usize = 1_000;
+const EAGER_EXPIRY_PRODUCERS: usize = 1_000;
 
 impl<D: Disk> State<D> {
     /// See [`crate::Log::append`] and [`crate::Log::append_batch`].
@@ -22,14 +22,14 @@ impl<D: Disk> State<D> {
         sent: ProducerInput<'_>,
         terms: TransactionMode,
     ) -> Result<Appended, AppendError> {
-        self.pass_to(now);
+        self.advance_clock(now);
         let len = sent.frame_len();
         self.admit(len)?;
         if self.is_roll_due(len) {
             let result = self.validate(len, sent, terms);
             self.appender.unstage();
-            if let Some(known) = result? {
-                return Ok(known);
+            if let Some(appended) = result? {
+                return Ok(appended);
             }
             self.close_segment();
         }
@@ -74,8 +74,8 @@ impl<D: Disk> State<D> {
         sent: ProducerInput<'_>,
         terms: TransactionMode,
     ) -> Result<Option<Appended>, AppendError> {
-        let room = self.appender.stage(len);
-        let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
+        let buffer = self.appender.stage(len);
+        let frame = sent.check(buffer, self.seed, &self.produce_limits, self.clock, terms)?;
         find_duplicate(&self.producers, &self.producer_share, &frame, terms)
     }
 
@@ -132,12 +132,15 @@ impl<D: Disk> State<D> {
         terms: TransactionMode,
     ) -> Result<Appended, AppendError> {
         let position = self.appender.accepted().clone();
-        let room = self.appender.stage(len);
-        let frame = sent.check(room, self.seed, &self.produce_limits, self.clock, terms)?;
-        if let Some(known) = find_duplicate(&self.producers, &self.producer_share, &frame, terms)? {
-            return Ok(known);
+        let buffer = self.appender.stage(len);
+        let frame = sent.check(buffer, self.seed, &self.produce_limits, self.clock, terms)?;
+        if let Some(duplicate) =
+            find_duplicate(&self.producers, &self.producer_share, &frame, terms)?
+        {
+            return Ok(duplicate);
         }
-        let frame = FrameSummary::of(&frame.assign(position.offset, self.epoch, self.clock));
+        let frame =
+            FrameSummary::from_frame(&frame.assign(position.offset, self.epoch, self.clock));
         self.take(&frame);
         Ok(Appended {
             base_offset: frame.base,
@@ -154,12 +157,12 @@ impl<D: Disk> State<D> {
         now: Timestamp,
         run: &ReplicaRun,
     ) -> Result<(), ReplicaError> {
-        self.pass_to(now);
+        self.advance_clock(now);
         self.admit(run.len())?;
-        self.producers.release_all();
+        self.producers.release_all_guards();
         let mut frames = run.frames();
         while let Some(len) = frames.next_len() {
-            let accepted = self.accept_replica(len, |room| frames.copy(room));
+            let accepted = self.accept_replica(len, |buffer| frames.copy(buffer));
             self.appender.unstage();
             accepted?;
             frames.pass(len);
@@ -185,12 +188,12 @@ impl<D: Disk> State<D> {
         if is_planted(Planted::ForgottenSequences) {
             frame.producer = None;
         }
-        self.take_copy(&frame);
+        self.commit_staged_copy(&frame);
         Ok(())
     }
 
     /// Accepts a staged frame of another log, which may have compacted it.
-    pub(in crate::log) fn take_copy(&mut self, frame: &FrameSummary) {
+    pub(in crate::log) fn commit_staged_copy(&mut self, frame: &FrameSummary) {
         if self.settings.cleanup_policy.compacts()
             && frame.base.plus(frame.records.into()) < frame.next
         {
@@ -198,7 +201,7 @@ impl<D: Disk> State<D> {
         }
         self.take(frame);
         // A copy meets years of producers within seconds, and a segment's footer has them all.
-        if self.producers.len() > MANY_PRODUCERS {
+        if self.producers.len() > EAGER_EXPIRY_PRODUCERS {
             self.expire_producers();
         }
     }
@@ -210,9 +213,9 @@ impl<D: Disk> State<D> {
         copy: impl Fn(&mut [u8]),
     ) -> Result<FrameSummary, ReplicaError> {
         let expected = self.appender.accepted().offset;
-        let room = self.appender.stage(len);
-        copy(room);
-        let frame = FrameSummary::of(&Frame::check_stored(room, self.seed)?);
+        let buffer = self.appender.stage(len);
+        copy(buffer);
+        let frame = FrameSummary::from_frame(&Frame::check_stored(buffer, self.seed)?);
         if frame.base != expected {
             let found = frame.base;
             return Err(ReplicaError::Gap { expected, found });
@@ -254,7 +257,7 @@ impl<D: Disk> State<D> {
         self.producer_share.set(self.producers.len());
         self.in_use_since = Some(self.clock);
         self.unsynced_since.get_or_insert(self.last_now);
-        if self.caches_little() {
+        if self.has_small_cached_write() {
             self.appender.expose();
         }
     }
@@ -274,10 +277,10 @@ fn find_duplicate(
     Ok(match producers.check(&batch, terms.guard())? {
         Verdict::Append if producers.contains(batch.id) => None,
         Verdict::Append => share.admit(batch.id).map(|()| None)?,
-        Verdict::Duplicate(known) => Some(Appended {
-            base_offset: known.base,
-            next_offset: known.next,
-            append_timestamp: known.appended,
+        Verdict::Duplicate(original) => Some(Appended {
+            base_offset: original.base,
+            next_offset: original.next,
+            append_timestamp: original.appended,
             duplicate: true,
             producer: Some(batch.stamp()),
         }),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Bucket, BucketError, Condition, Listed, Object, Pending, Priority, Version};
+use crate::{Bucket, BucketError, Condition, Listing, Object, Pending, Priority, Version};
 use store::Store;
 
 pub use audit::Audit;
@@ -39,7 +39,7 @@ pub struct Faults {
     /// A read returns truncated or altered bytes.
     pub damaged_reads: f64,
     /// Every request fails.
-    pub away: bool,
+    pub is_unavailable: bool,
     /// Conditional writes always succeed.
     pub ignores_conditions: bool,
 }
@@ -100,8 +100,8 @@ impl MemoryBucket {
     }
 
     /// Applies all writes and deletions that have timed out and are still under way.
-    pub fn land_late_writes(&self) {
-        while self.store().land_one() {}
+    pub fn apply_late_writes(&self) {
+        while self.store().apply_late_write() {}
     }
 
     /// Stores or removes an object without a request.
@@ -170,7 +170,7 @@ impl Bucket for MemoryBucket {
         self.request(move |store| store.get(&key, range))
     }
 
-    fn list(&self, directory: &str) -> Pending<Listed> {
+    fn list(&self, directory: &str) -> Pending<Listing> {
         let directory = directory.to_owned();
         self.request(move |store| store.list(&directory))
     }

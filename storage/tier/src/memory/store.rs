@@ -9,7 +9,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::{Faults, Requests};
-use crate::{BucketError, Condition, Listed, Object, ObjectId, Version};
+use crate::{BucketError, Condition, Listing, Object, ObjectId, Version};
 
 /// The probability that a late write takes effect before a request.
 const LATE_WRITE_PROBABILITY: f64 = 0.2;
@@ -20,7 +20,7 @@ pub(super) struct Store {
     pub(super) requests: Requests,
     /// A data object or page that was overwritten with other bytes.
     pub(super) reused_key: Option<String>,
-    late: Vec<LateWrite>,
+    late_writes: Vec<LateWrite>,
     rng: Rng,
 }
 
@@ -36,7 +36,7 @@ impl Store {
             faults: Faults::default(),
             requests: Requests::default(),
             reused_key: None,
-            late: Vec::new(),
+            late_writes: Vec::new(),
             rng: Rng::with_seed(seed),
         }
     }
@@ -49,16 +49,17 @@ impl Store {
     ) -> Result<Version, BucketError> {
         self.requests.puts += 1;
         // S3 answers 409 in a race, and a client's retry fails the condition of its own write.
-        let conflict = (condition != Condition::None && !self.faults.away && self.rng.bool())
-            .then_some(BucketError::ConditionFailed);
+        let conflict =
+            (condition != Condition::None && !self.faults.is_unavailable && self.rng.bool())
+                .then_some(BucketError::ConditionFailed);
         self.admit()
             .map_err(|error| conflict.clone().unwrap_or(error))?;
-        if self.happens(self.faults.late_writes) {
-            self.late.push(LateWrite::Put(key, bytes, condition));
+        if self.chance(self.faults.late_writes) {
+            self.late_writes.push(LateWrite::Put(key, bytes, condition));
             return Err(timeout());
         }
         let result = self.write(key, bytes, &condition);
-        match self.happens(self.faults.lost_responses) {
+        match self.chance(self.faults.lost_responses) {
             true => Err(conflict.unwrap_or_else(timeout)),
             false => result,
         }
@@ -78,7 +79,7 @@ impl Store {
                 .bytes
                 .slice(range.start.min(end) as usize..end as usize);
         }
-        if !object.bytes.is_empty() && self.happens(self.faults.damaged_reads) {
+        if !object.bytes.is_empty() && self.chance(self.faults.damaged_reads) {
             let mut bytes = object.bytes.to_vec();
             let at = self.rng.usize(..bytes.len());
             match self.rng.bool() {
@@ -90,14 +91,14 @@ impl Store {
         Ok(object)
     }
 
-    pub(super) fn list(&mut self, directory: &str) -> Result<Listed, BucketError> {
+    pub(super) fn list(&mut self, directory: &str) -> Result<Listing, BucketError> {
         self.requests.lists += 1;
         self.admit()?;
         let prefix = match directory.trim_end_matches('/') {
             "" => String::new(),
             directory => format!("{directory}/"),
         };
-        let mut listed = Listed::default();
+        let mut listed = Listing::default();
         let keys = self.objects.range(prefix.clone()..);
         for name in keys.map_while(|(key, _)| key.strip_prefix(&prefix)) {
             match name.split_once('/') {
@@ -114,11 +115,12 @@ impl Store {
     pub(super) fn delete(&mut self, keys: Vec<String>) -> Result<(), BucketError> {
         self.requests.deletes += 1;
         self.admit()?;
-        if self.happens(self.faults.late_writes) {
-            self.late.extend(keys.into_iter().map(LateWrite::Delete));
+        if self.chance(self.faults.late_writes) {
+            self.late_writes
+                .extend(keys.into_iter().map(LateWrite::Delete));
             return Err(timeout());
         }
-        let is_partial = self.happens(self.faults.lost_responses);
+        let is_partial = self.chance(self.faults.lost_responses);
         for key in keys {
             if !is_partial || self.rng.bool() {
                 self.objects.remove(&key);
@@ -133,11 +135,14 @@ impl Store {
     }
 
     /// Applies a random late write. Returns whether there was one.
-    pub(super) fn land_one(&mut self) -> bool {
-        if self.late.is_empty() {
+    pub(super) fn apply_late_write(&mut self) -> bool {
+        if self.late_writes.is_empty() {
             return false;
         }
-        match self.late.swap_remove(self.rng.usize(..self.late.len())) {
+        match self
+            .late_writes
+            .swap_remove(self.rng.usize(..self.late_writes.len()))
+        {
             LateWrite::Put(key, bytes, condition) => drop(self.write(key, bytes, &condition)),
             LateWrite::Delete(key) => drop(self.objects.remove(&key)),
         }
@@ -145,13 +150,13 @@ impl Store {
     }
 
     fn admit(&mut self) -> Result<(), BucketError> {
-        if self.faults.away {
+        if self.faults.is_unavailable {
             return Err(timeout());
         }
-        if self.happens(LATE_WRITE_PROBABILITY) {
-            self.land_one();
+        if self.chance(LATE_WRITE_PROBABILITY) {
+            self.apply_late_write();
         }
-        if !self.happens(self.faults.rejected) {
+        if !self.chance(self.faults.rejected) {
             return Ok(());
         }
         Err(match self.rng.u8(..3) {
@@ -168,12 +173,12 @@ impl Store {
         condition: &Condition,
     ) -> Result<Version, BucketError> {
         let old = self.objects.get(&key);
-        let holds = match condition {
+        let is_met = match condition {
             Condition::None => true,
             Condition::Absent => old.is_none(),
             Condition::Matches(version) => old.is_some_and(|old| old.version == *version),
         };
-        if !holds && !self.faults.ignores_conditions {
+        if !is_met && !self.faults.ignores_conditions {
             return Err(BucketError::ConditionFailed);
         }
         if old.is_some_and(|old| old.bytes != bytes)
@@ -190,7 +195,7 @@ impl Store {
         Ok(object.version)
     }
 
-    fn happens(&mut self, probability: f64) -> bool {
+    fn chance(&mut self, probability: f64) -> bool {
         self.rng.f64() < probability
     }
 }

@@ -111,14 +111,14 @@ impl Writer {
         };
         let expired = head.trash.iter().filter(|trash| trash.since <= before);
         let expired: BTreeSet<_> = expired.map(|trash| trash.id).collect();
-        let (due, kept): (Vec<Trash>, _) = self
+        let (due, retained): (Vec<Trash>, _) = self
             .draft
             .trash
             .iter()
             .partition(|trash| expired.contains(&trash.id));
         let deleted = delete_trash(bucket, self.head.log, &due).await?;
         if deleted > 0 {
-            self.edit().trash = kept;
+            self.edit().trash = retained;
         }
         Ok(deleted)
     }

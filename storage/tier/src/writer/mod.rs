@@ -181,9 +181,9 @@ impl Writer {
             return Ok(());
         };
         let result = swap(bucket, Some(&self.version), &head).await;
-        let rolls_back =
+        let should_roll_back =
             is_planted(Planted::UnknownIsFailure) || is_planted(Planted::UnchangedIsFailure);
-        if rolls_back && result == Err(TierError::Deleted) {
+        if should_roll_back && result == Err(TierError::Deleted) {
             let added = head
                 .entries
                 .iter()

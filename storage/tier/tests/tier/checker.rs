@@ -10,8 +10,8 @@ use millrace_tier::{Head, ObjectId, Priority, Seek, find, keys, load_index};
 
 use crate::support::{LOG, aborted, epoch_of, frames, time_of};
 
-pub(crate) fn ensure(holds: bool, violation: &str) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| violation.to_owned())
+pub(crate) fn ensure(condition: bool, violation: &str) -> Result<(), String> {
+    condition.then_some(()).ok_or_else(|| violation.to_owned())
 }
 
 /// Compares each state of the bucket with the previous one.

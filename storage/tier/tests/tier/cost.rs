@@ -42,7 +42,7 @@ fn an_idle_writer_makes_no_request() {
 fn an_outage_does_not_grow_the_head_without_bound() {
     let (bucket, mut writer) = filled(0);
     bucket.set_faults(Faults {
-        away: true,
+        is_unavailable: true,
         ..Faults::default()
     });
     for _ in 0..1_000 {

@@ -37,7 +37,7 @@ fn a_partition_of_version_1_is_read_and_written_unchanged() {
     }
     assert_eq!(stored.keys(), written.keys());
     assert_eq!(stored.audit(LOG).unwrap().head.as_ref(), Some(&head));
-    assert_holds_only(&stored, 4..20);
+    assert_contains_only(&stored, 4..20);
     check_lookups(&stored, &head).unwrap();
 }
 
@@ -97,7 +97,7 @@ fn decoders_reject_damage_and_never_panic() {
         assert!(bytes.starts_with(&head.encode()));
         Some((
             head.bytes(),
-            seeks.map(|seek| seek.among(&head.entries).copied()),
+            seeks.map(|seek| seek.find_in(&head.entries).copied()),
         ))
     });
     fuzz(&bucket.object(&page.key(LOG)).unwrap(), |bytes| {

@@ -73,7 +73,7 @@ impl Leader {
                 }
                 Ok(())
             };
-            match self.act(&mut writer).or(cancel).await {
+            match self.run_random_action(&mut writer).or(cancel).await {
                 Ok(())
                 | Err(
                     TierError::Bucket(_) | TierError::Damaged { .. } | TierError::Missing { .. },
@@ -86,7 +86,7 @@ impl Leader {
         }
     }
 
-    async fn act(&mut self, writer: &mut Writer) -> Result<(), TierError> {
+    async fn run_random_action(&mut self, writer: &mut Writer) -> Result<(), TierError> {
         let (bucket, now) = (&self.bucket, self.cluster.now.get());
         let end = writer.draft().tiered_end;
         match self.rng.u8(..20) {
@@ -200,7 +200,7 @@ impl World {
             5..9 => drop(self.tasks.remove(self.rng.usize(..count))),
             9 => self.restore(),
             10..24 => self.bucket.set_faults(Faults {
-                away: self.rng.u8(..10) == 0,
+                is_unavailable: self.rng.u8(..10) == 0,
                 ..Faults::hostile()
             }),
             choice => {
@@ -248,10 +248,10 @@ impl World {
     }
 
     /// Ends the faults. One more leader must then leave exactly the objects that its head lists.
-    fn settle(&mut self) -> Result<(), String> {
+    fn quiesce(&mut self) -> Result<(), String> {
         let bucket = &self.bucket.clone();
         bucket.set_faults(Faults::default());
-        bucket.land_late_writes();
+        bucket.apply_late_writes();
         self.check()?;
         let clean = async {
             let mut writer = Writer::claim(bucket, self.claim(), NOW).await?;
@@ -302,7 +302,7 @@ impl World {
 fn history(seed: u64) -> Result<Head, String> {
     let mut world = World::new(seed);
     (0..STEPS).try_for_each(|_| world.step())?;
-    world.settle()?;
+    world.quiesce()?;
     world.purge()?;
     Ok(world.checker.head)
 }

@@ -38,7 +38,7 @@ fn a_lost_head_is_rebuilt_with_its_entries_and_epochs() {
         let (old, new) = (writer.head(), restore(&bucket).unwrap());
         assert_eq!((&new.entries, &new.epochs), (&old.entries, &old.epochs));
         assert!(new.term > old.term && new.serial > old.serial);
-        assert_holds_only(&bucket, 0..16);
+        assert_contains_only(&bucket, 0..16);
     }
 }
 
@@ -56,7 +56,7 @@ fn an_older_head_adopts_the_later_objects() {
         block_on(writer.commit(&bucket, NOW)).unwrap();
         bucket.set_object(&keys::head(LOG), older);
         restore(&bucket).unwrap();
-        assert_holds_only(&bucket, 0..48);
+        assert_contains_only(&bucket, 0..48);
     }
 }
 
@@ -73,7 +73,7 @@ fn a_damaged_page_is_rebuilt() {
     let page = writer.head().entries.iter().find(|it| it.is_page());
     bucket.set_object(&page.unwrap().key(LOG), Some(Bytes::from("damaged")));
     restore(&bucket).unwrap();
-    assert_holds_only(&bucket, 0..40);
+    assert_contains_only(&bucket, 0..40);
 }
 
 #[test]

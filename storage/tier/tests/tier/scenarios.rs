@@ -42,7 +42,7 @@ fn a_crash_at_any_request_loses_nothing_and_leaves_no_orphan() {
         block_on(next.empty_trash(&bucket, NOW)).unwrap();
         block_on(next.commit(&bucket, NOW)).unwrap();
         block_on(sweep(&bucket, next.head())).unwrap();
-        assert_holds_only(&bucket, 12..30);
+        assert_contains_only(&bucket, 12..30);
         if has_finished {
             break;
         }
@@ -50,7 +50,7 @@ fn a_crash_at_any_request_loses_nothing_and_leaves_no_orphan() {
 }
 
 #[test]
-fn a_leader_that_wakes_after_the_next_claim_commits_nothing() {
+fn a_fenced_leader_cannot_commit() {
     let (bucket, mut old) = filled(4);
     let frozen = old.upload(&bucket, object(4..8));
     let new = leader(&bucket, 2);
@@ -66,11 +66,11 @@ fn a_leader_that_wakes_after_the_next_claim_commits_nothing() {
         TierError::Fenced(LeaderEpoch(2))
     );
     assert_eq!(block_on(sweep(&bucket, new.head())), Ok(1));
-    assert_holds_only(&bucket, 0..4);
+    assert_contains_only(&bucket, 0..4);
 }
 
 #[test]
-fn a_head_that_lands_after_its_timeout_is_recognized() {
+fn a_head_written_after_its_timeout_is_recognized() {
     let (bucket, mut writer) = filled(0);
     let mut end = 0;
     // A late write sometimes lands before the writer reads the head back.
@@ -86,11 +86,11 @@ fn a_head_that_lands_after_its_timeout_is_recognized() {
     }
     assert_eq!(writer.head().tiered_end, Offset(end - 2));
     writer.discard_uploads();
-    bucket.land_late_writes();
+    bucket.apply_late_writes();
     block_on(writer.append(&bucket, object(end..end + 2))).unwrap();
     block_on(writer.commit(&bucket, NOW)).unwrap();
     block_on(writer.empty_trash(&bucket, NOW)).unwrap();
-    assert_holds_only(&bucket, 0..end + 2);
+    assert_contains_only(&bucket, 0..end + 2);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_new_leader_continues_without_a_gap_or_an_overlap() {
     }
     block_on(next.append(&bucket, object(8..14))).unwrap();
     block_on(next.commit(&bucket, NOW)).unwrap();
-    assert_holds_only(&bucket, 0..14);
+    assert_contains_only(&bucket, 0..14);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_small_last_object_is_replaced_only_while_it_is_local_recent_and_uncompacted
 #[test]
 fn retention_selects_whole_objects_inside_pages() {
     let (bucket, writer) = filled(120);
-    let below = |before, excess_bytes| {
+    let expired_below = |before, excess_bytes| {
         block_on(writer.expired_below(
             &bucket,
             Retention {
@@ -149,19 +149,22 @@ fn retention_selects_whole_objects_inside_pages() {
     for base in (0..120).step_by(4) {
         bytes += object(base..base + 4).bytes();
         assert_eq!(
-            (below(None, bytes - 1), below(None, bytes)),
+            (expired_below(None, bytes - 1), expired_below(None, bytes)),
             (base, base + 4)
         );
-        let kept = (0..)
+        let first_retained = (0..)
             .step_by(2)
             .find(|at| time_of(*at) >= time_of(base))
             .unwrap();
-        assert_eq!(below(Some(time_of(base)), 0), kept / 4 * 4);
+        assert_eq!(
+            expired_below(Some(time_of(base)), 0),
+            first_retained / 4 * 4
+        );
     }
 }
 
 #[test]
-fn trash_stays_for_its_grace_period() {
+fn trash_is_retained_for_its_grace_period() {
     let (bucket, mut writer) = filled(120);
     writer.restart_at(Offset(100));
     block_on(writer.commit(&bucket, NOW)).unwrap();
@@ -197,7 +200,7 @@ fn a_damaged_page_stops_the_sweep_but_not_expiry() {
     }
     block_on(writer.empty_trash(&bucket, NOW)).unwrap();
     block_on(sweep(&bucket, writer.head())).unwrap();
-    assert_holds_only(&bucket, 16..20);
+    assert_contains_only(&bucket, 16..20);
 }
 
 #[test]
@@ -227,7 +230,7 @@ fn only_a_later_generation_takes_a_partition_over() {
         block_on(purge(&bucket, change_author(1), LeaderEpoch(1))),
         Err(TierError::ForeignOwner(owner(2)))
     );
-    assert_holds_only(&bucket, 0..4);
+    assert_contains_only(&bucket, 0..4);
 }
 
 #[test]
@@ -242,7 +245,7 @@ fn a_deleted_partition_can_be_restored_until_it_is_purged() {
         block_on(purge(&bucket, change_author(1), LeaderEpoch(3))),
         Err(TierError::Fenced(LeaderEpoch(4)))
     );
-    assert_holds_only(&bucket, 0..20);
+    assert_contains_only(&bucket, 0..20);
 
     let foreign = keys::partition_directory(LOG) + "/1-1-1.data";
     bucket.set_object(&foreign, Some(Bytes::new()));

@@ -29,8 +29,9 @@ pub(crate) fn epoch_of(offset: u64) -> LeaderEpoch {
 
 /// The aborted transactions that overlap `offsets`.
 pub(crate) fn aborted(offsets: Range<u64>) -> Vec<AbortedRange> {
-    let firsts = (offsets.start.saturating_sub(5)..offsets.end).filter(|first| first % 8 == 0);
-    firsts
+    let first_offsets =
+        (offsets.start.saturating_sub(5)..offsets.end).filter(|first| first % 8 == 0);
+    first_offsets
         .map(|first| AbortedRange {
             producer: ProducerId(1),
             first: Offset(first),
@@ -124,7 +125,7 @@ pub(crate) fn filled(end: u64) -> (MemoryBucket, Writer) {
 }
 
 #[track_caller]
-pub(crate) fn assert_holds_only(bucket: &MemoryBucket, offsets: Range<u64>) {
+pub(crate) fn assert_contains_only(bucket: &MemoryBucket, offsets: Range<u64>) {
     let audit = bucket.audit(LOG).unwrap();
     assert_eq!(audit.frames.concat(), frames(offsets));
     assert_eq!(audit.orphans, [""; 0]);

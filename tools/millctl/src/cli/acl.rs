@@ -15,7 +15,7 @@ use super::exit::Failure;
 use super::output::{Output, table};
 
 /// The wildcard for names, hosts and users.
-const ALL: &str = "*";
+const WILDCARD: &str = "*";
 
 /// The principal prefix for users.
 const USER: &str = "User:";
@@ -76,7 +76,7 @@ pub(super) struct Rules {
     #[arg(long)]
     deny: bool,
     /// Apply the rules only to this client address or range, such as 10.0.0.0/8.
-    #[arg(long, default_value = ALL)]
+    #[arg(long, default_value = WILDCARD)]
     host: String,
 }
 
@@ -143,9 +143,9 @@ pub(super) async fn run(
                 principal: user.as_deref().map(principal),
                 ..resource.map_or_else(RuleFilter::default, |it| it.applying())
             };
-            let found = client.access_rules(filter).await;
-            let found = found.map_err(|error| failure(&error))?;
-            output.result(&rows(&found), |rows| listed(rows, &found))
+            let response = client.access_rules(filter).await;
+            let response = response.map_err(|error| failure(&error))?;
+            output.result(&rows(&response), |rows| listed(rows, &response))
         }
         AclCommand::Remove { rules } => {
             let removed = client.exchange_access_rules(rules.filters(), Vec::new());
@@ -182,7 +182,7 @@ async fn explain(
         commands: Vec<String>,
     }
 
-    let what = format!("{} {}", kebab_case(operation), resource);
+    let action = format!("{} {}", kebab_case(operation), resource);
     let request = AccessAsk::Explain {
         principal: principal(user),
         address,
@@ -190,21 +190,21 @@ async fn explain(
         resource: resource.kind.number(),
         name: resource.name,
     };
-    let explained = client.explain_access(request).await;
-    let explained = explained.map_err(|error| failure(&error))?;
+    let decision = client.explain_access(request).await;
+    let decision = decision.map_err(|error| failure(&error))?;
     let explanation = Explanation {
-        allowed: explained.is_allowed,
-        rules_hold: explained.rules_hold,
-        reason: reason(&explained),
-        commands: commands(&explained),
+        allowed: decision.is_allowed,
+        rules_hold: decision.rules_hold,
+        reason: reason(&decision),
+        commands: commands(&decision),
     };
     output.result(&explanation, |explanation| {
-        let may = if explanation.allowed { "may" } else { "may not" };
-        let mut text = format!("{user} {may} {what}: {}\n", explanation.reason);
+        let verb = if explanation.allowed { "may" } else { "may not" };
+        let mut text = format!("{user} {verb} {action}: {}\n", explanation.reason);
         for command in &explanation.commands {
             text += &format!("to change this, run: {command}\n");
         }
-        if explained.decided_by == DecidedBy::NoRuleAllows {
+        if decision.decided_by == DecidedBy::NoRuleAllows {
             text += "allow.everyone.if.no.acl.found does not apply, because the resource or `*` has ACLs\n";
         }
         if !explanation.rules_hold {
@@ -214,12 +214,12 @@ async fn explain(
     })
 }
 
-fn reason(explained: &Explained) -> String {
-    match &explained.decided_by {
+fn reason(decision: &Explained) -> String {
+    match &decision.decided_by {
         DecidedBy::SuperUsers => "the user is listed in super.users".to_owned(),
         DecidedBy::Rule(rule) => format!("the ACL `{}` applies", RuleArguments(rule)),
         DecidedBy::NoRuleAllows => "no ACL allows it".to_owned(),
-        DecidedBy::NoRules if explained.is_allowed => {
+        DecidedBy::NoRules if decision.is_allowed => {
             "the resource has no ACLs, and allow.everyone.if.no.acl.found = true".to_owned()
         }
         DecidedBy::NoRules => "the resource has no ACLs".to_owned(),
@@ -227,15 +227,15 @@ fn reason(explained: &Explained) -> String {
 }
 
 /// Returns the commands that would reverse the decision.
-fn commands(explained: &Explained) -> Vec<String> {
+fn commands(decision: &Explained) -> Vec<String> {
     let removal = |rule: &AccessRule| format!("millctl acl remove {}", RuleArguments(rule));
     let addition = |rule: &AccessRule| format!("millctl acl add {}", RuleArguments(rule));
-    if let (true, DecidedBy::Rule(rule)) = (explained.is_allowed, &explained.decided_by) {
+    if let (true, DecidedBy::Rule(rule)) = (decision.is_allowed, &decision.decided_by) {
         return vec![removal(rule)];
     }
-    let removed = explained.in_the_way.iter().map(removal);
+    let removed = decision.in_the_way.iter().map(removal);
     removed
-        .chain(explained.missing.iter().map(addition))
+        .chain(decision.missing.iter().map(addition))
         .collect()
 }
 
@@ -250,10 +250,10 @@ fn rows(rules: &[AccessRule]) -> Vec<Row> {
     let row = |rule: &AccessRule| Row {
         principal: rule.principal.clone(),
         permission: if allows(rule) { "allow" } else { "deny" },
-        operation: Operation::from_number(rule.operation).map_or_else(unknown, kebab_case),
-        resource_type: ResourceType::from_number(rule.resource).map_or("unknown", |it| it.name()),
+        operation: Operation::from_code(rule.operation).map_or_else(unknown, kebab_case),
+        resource_type: ResourceType::from_code(rule.resource).map_or("unknown", |it| it.name()),
         resource_name: rule.name.clone(),
-        pattern_type: PatternType::from_number(rule.pattern).map_or("unknown", |it| it.name()),
+        pattern_type: PatternType::from_code(rule.pattern).map_or("unknown", |it| it.name()),
         host: rule.host.clone(),
     };
     rules.iter().map(row).collect()
@@ -266,12 +266,12 @@ fn unknown() -> String {
 fn listed(rows: &[Row], rules: &[AccessRule]) -> String {
     let heading = ["USER", "MAY", "OPERATION", "RESOURCE", "FROM"].map(String::from);
     let cells = rows.iter().zip(rules).map(|(row, rule)| {
-        let may = if allows(rule) { "may" } else { "may not" };
+        let verb = if allows(rule) { "may" } else { "may not" };
         vec![
             user_of(&rule.principal).to_owned(),
-            may.to_owned(),
+            verb.to_owned(),
             row.operation.clone(),
-            Resource::of(rule).map_or_else(unknown, |it| it.to_string()),
+            Resource::from_rule(rule).map_or_else(unknown, |it| it.to_string()),
             rule.host.clone(),
         ]
     });
@@ -292,7 +292,7 @@ impl Rules {
             true => Permission::Deny,
             false => Permission::Allow,
         };
-        let with = |resource: &Resource| {
+        let rules_for = |resource: &Resource| {
             let rule = |operation: &Operation| AccessRule {
                 resource: resource.kind.number(),
                 name: resource.name.clone(),
@@ -304,7 +304,7 @@ impl Rules {
             };
             self.operations.0.iter().map(rule).collect::<Vec<_>>()
         };
-        self.resources.iter().flat_map(with).collect()
+        self.resources.iter().flat_map(rules_for).collect()
     }
 }
 
@@ -322,9 +322,9 @@ impl RemovedRules {
             operations: self.operations.unwrap_or_default(),
             resources: self.resources,
             deny: self.deny,
-            host: self.host.unwrap_or_else(|| ALL.to_owned()),
+            host: self.host.unwrap_or_else(|| WILDCARD.to_owned()),
         };
-        let exactly = |rule: AccessRule| RuleFilter {
+        let exact_filter = |rule: AccessRule| RuleFilter {
             resource: rule.resource,
             name: Some(rule.name),
             pattern: rule.pattern,
@@ -333,16 +333,16 @@ impl RemovedRules {
             operation: rule.operation,
             permission: rule.permission,
         };
-        rules.all().into_iter().map(exactly).collect()
+        rules.all().into_iter().map(exact_filter).collect()
     }
 }
 
 impl Resource {
-    fn of(rule: &AccessRule) -> Option<Self> {
+    fn from_rule(rule: &AccessRule) -> Option<Self> {
         Some(Self {
-            kind: ResourceType::from_number(rule.resource)?,
+            kind: ResourceType::from_code(rule.resource)?,
             name: rule.name.clone(),
-            pattern: PatternType::from_number(rule.pattern)?,
+            pattern: PatternType::from_code(rule.pattern)?,
         })
     }
 
@@ -366,7 +366,7 @@ impl fmt::Display for Resource {
         match (self.kind, self.pattern) {
             (ResourceType::Cluster, _) => write!(f, "{}", self.kind),
             (kind, PatternType::Literal) => write!(f, "{kind}:{}", self.name),
-            (kind, PatternType::Prefixed) => write!(f, "{kind}:{}{ALL}", self.name),
+            (kind, PatternType::Prefixed) => write!(f, "{kind}:{}{WILDCARD}", self.name),
         }
     }
 }
@@ -377,26 +377,26 @@ struct RuleArguments<'a>(&'a AccessRule);
 impl fmt::Display for RuleArguments<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(rule) = self;
-        let operation = Operation::from_number(rule.operation).map_or_else(unknown, kebab_case);
-        let resource = Resource::of(rule).map_or_else(unknown, |it| it.to_string());
+        let operation = Operation::from_code(rule.operation).map_or_else(unknown, kebab_case);
+        let resource = Resource::from_rule(rule).map_or_else(unknown, |it| it.to_string());
         write!(
             f,
             "{} {operation} {}",
-            word(user_of(&rule.principal)),
-            word(&resource)
+            shell_quote(user_of(&rule.principal)),
+            shell_quote(&resource)
         )?;
         if !allows(rule) {
             write!(f, " --deny")?;
         }
         match rule.host.as_str() {
-            ALL => Ok(()),
-            host => write!(f, " --host {}", word(host)),
+            WILDCARD => Ok(()),
+            host => write!(f, " --host {}", shell_quote(host)),
         }
     }
 }
 
 /// Quotes an argument for a shell and escapes control characters.
-pub(super) fn word(text: &str) -> String {
+pub(super) fn shell_quote(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/=,@".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
@@ -423,14 +423,14 @@ fn user_of(principal: &str) -> &str {
 
 /// Converts an operation's name to kebab case, such as `describe-configs`.
 fn kebab_case(operation: Operation) -> String {
-    let mut spelled = String::new();
+    let mut text = String::new();
     for c in operation.name().chars() {
-        if c.is_ascii_uppercase() && !spelled.is_empty() {
-            spelled.push('-');
+        if c.is_ascii_uppercase() && !text.is_empty() {
+            text.push('-');
         }
-        spelled.push(c.to_ascii_lowercase());
+        text.push(c.to_ascii_lowercase());
     }
-    spelled
+    text
 }
 
 fn parse_operations(text: &str) -> Result<Operations, String> {
@@ -447,18 +447,22 @@ fn parse_operations(text: &str) -> Result<Operations, String> {
 
 fn parse_operation(text: &str) -> Result<Operation, String> {
     let plain = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
-    let mut all = Operation::ALL.iter().copied();
-    all.find(|operation| plain(operation.name()) == plain(text))
+    let mut operations = Operation::ALL.iter().copied();
+    operations
+        .find(|operation| plain(operation.name()) == plain(text))
         .ok_or_else(|| {
-            let all = Operation::ALL.iter().copied().map(kebab_case);
-            format!("expected one of {}", all.collect::<Vec<_>>().join(", "))
+            let operations = Operation::ALL.iter().copied().map(kebab_case);
+            format!(
+                "expected one of {}",
+                operations.collect::<Vec<_>>().join(", ")
+            )
         })
 }
 
 fn parse_resource(text: &str) -> Result<Resource, String> {
     let kind = |name: &str| {
-        let mut all = ResourceType::ALL.iter().copied();
-        all.find(|kind| kind.name() == name)
+        let mut types = ResourceType::ALL.iter().copied();
+        types.find(|kind| kind.name() == name)
     };
     if kind(text) == Some(ResourceType::Cluster) {
         return Ok(Resource {
@@ -468,11 +472,11 @@ fn parse_resource(text: &str) -> Result<Resource, String> {
         });
     }
     let parts = text.split_once(':').filter(|(_, name)| !name.is_empty());
-    let parts = parts.and_then(|(named, name)| Some((kind(named)?, name)));
+    let parts = parts.and_then(|(type_name, name)| Some((kind(type_name)?, name)));
     let Some((kind, name)) = parts.filter(|(kind, _)| *kind != ResourceType::Cluster) else {
         return Err("expected topic:NAME, group:NAME, transactional-id:NAME or cluster".to_owned());
     };
-    let (name, pattern) = match name.strip_suffix(ALL) {
+    let (name, pattern) = match name.strip_suffix(WILDCARD) {
         Some(start) if !start.is_empty() => (start, PatternType::Prefixed),
         _ => (name, PatternType::Literal),
     };
@@ -529,17 +533,17 @@ mod tests {
             (pay.name.as_str(), pay.pattern),
             ("pay", PatternType::Prefixed)
         );
-        for wrong in ["", "orders", "topic:", "topics:a", "cluster:x", ":a"] {
-            assert!(parse_resource(wrong).is_err(), "{wrong}");
+        for invalid in ["", "orders", "topic:", "topics:a", "cluster:x", ":a"] {
+            assert!(parse_resource(invalid).is_err(), "{invalid}");
         }
         for operation in Operation::ALL {
             assert_eq!(parse_operation(&kebab_case(*operation)), Ok(*operation));
             assert_eq!(parse_operation(operation.name()), Ok(*operation));
         }
         assert!(parse_operation("any").is_err());
-        let both = vec![Operation::Write, Operation::Create];
+        let operations = vec![Operation::Write, Operation::Create];
         for written in ["write,create", "Write, CREATE,"] {
-            assert_eq!(parse_operations(written).unwrap().0, both);
+            assert_eq!(parse_operations(written).unwrap().0, operations);
         }
         assert!(parse_operations(",").is_err());
         let rule = AccessRule {

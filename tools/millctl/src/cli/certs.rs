@@ -119,14 +119,14 @@ struct Broker {
 
 pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
     let nodes: BTreeSet<u32> = certs.nodes.iter().copied().collect();
-    if let Some(stray) = certs
+    if let Some(unknown_host) = certs
         .hosts
         .iter()
         .filter_map(|host| host.node)
         .find(|node| !nodes.contains(node))
     {
         return Err(Failure::usage(format!(
-            "--host names broker {stray}, which is not in --nodes"
+            "--host names broker {unknown_host}, which is not in --nodes"
         )));
     }
     let joins = match (CertificateAuthority::exists(&certs.dir), certs.cluster_id) {
@@ -134,19 +134,20 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
         (false, Some(_)) => VoterChoice::First,
         (false, None) => VoterChoice::AllNew,
     };
-    let ca =
-        CertificateAuthority::open(&certs.dir, certs.cluster_id).map_err(|error| failed(&error))?;
+    let ca = CertificateAuthority::open(&certs.dir, certs.cluster_id)
+        .map_err(|error| to_failure(&error))?;
     if !certs.renew {
         // Check first, so that either all certificates are created or none.
         let brokers = nodes.iter().map(|node| BrokerId(*node));
-        ca.expect_none(brokers).map_err(|error| failed(&error))?;
+        ca.ensure_not_issued(brokers)
+            .map_err(|error| to_failure(&error))?;
     }
     let mut brokers = Vec::new();
     for node in nodes {
         let hosts = certs
             .hosts
             .iter()
-            .filter(|host| host.node.is_none_or(|of| of == node));
+            .filter(|host| host.node.is_none_or(|host_node| host_node == node));
         let terms = CertificateSpec {
             hosts: hosts.map(|host| host.name_of(node)).collect(),
             days: certs.days,
@@ -155,7 +156,7 @@ pub(super) fn run(certs: &Certs, output: &Output) -> Result<(), Failure> {
             true => ca.renew(BrokerId(node), &terms),
             false => ca.issue(BrokerId(node), &terms),
         };
-        brokers.push(shown(created.map_err(|error| failed(&error))?));
+        brokers.push(broker_summary(created.map_err(|error| to_failure(&error))?));
     }
     let created = CertificateReport {
         cluster_id: ca.cluster().to_string(),
@@ -203,11 +204,11 @@ impl VoterChoice {
     }
 }
 
-fn failed(error: &CertificateError) -> Failure {
+fn to_failure(error: &CertificateError) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
-fn shown(created: BrokerCertificate) -> Broker {
+fn broker_summary(created: BrokerCertificate) -> Broker {
     let (year, month, day) = created.until;
     Broker {
         id: created.name.broker.0,
@@ -233,13 +234,13 @@ fn text(created: &CertificateReport, joins: VoterChoice) -> String {
             broker.until.clone(),
         ]
     }));
-    let (voters, whose) = (&created.voters, joins.explanation());
+    let (voters, explanation) = (&created.voters, joins.explanation());
     let settings = created.brokers.first().map_or_else(String::new, |first| {
         format!(
             "\nSettings for broker {} (the other brokers are similar):\n\
              \x20 node.id = {}\n\
              \x20 cluster.id = \"{}\"\n\
-             \x20 controller.quorum.voters = \"{}\"{whose}\n\
+             \x20 controller.quorum.voters = \"{}\"{explanation}\n\
              \x20 tls.certificate.file = \"{}\"\n\
              \x20 tls.key.file = \"{}\"\n\
              \x20 tls.ca.file = \"{}\"\n",

@@ -126,15 +126,15 @@ impl BrokerOptions {
 
     /// Returns the user's credentials, if any are configured.
     fn credentials(&self) -> Result<Option<Credentials>, Failure> {
-        let found = match &self.credentials {
+        let credentials = match &self.credentials {
             Some(file) => Credentials::from_file(file).map(Some),
             None => Credentials::from_environment(),
         };
-        found.map_err(|error| failure(&error))
+        credentials.map_err(|error| failure(&error))
     }
 
     /// Returns the broker list as given.
-    pub(super) fn named(&self) -> &str {
+    pub(super) fn broker_list(&self) -> &str {
         &self.broker
     }
 
@@ -180,9 +180,11 @@ impl BrokerOptions {
         };
         let other = OTHER_PORTS.iter().find(|(port, _)| *port == broker.port());
         let port = match other {
-            Some((port, what)) => {
+            Some((port, description)) => {
                 let native = SocketAddr::new(broker.ip(), millrace_wire::DEFAULT_PORT);
-                format!(" {port} is {what}; the native port is 9644, as in --broker {native}.")
+                format!(
+                    " {port} is {description}; the native port is 9644, as in --broker {native}."
+                )
             }
             None if TcpStream::connect_timeout(broker, TCP_PROBE_TIMEOUT).is_ok() => {
                 " That port accepts TCP connections, so it may be a broker's Kafka or HTTP port. \
@@ -221,7 +223,8 @@ fn variable(name: &str) -> Option<PathBuf> {
 
 /// Returns the path of the file of certificates trusted on first use.
 pub(super) fn known_brokers_file() -> Result<PathBuf, Failure> {
-    let in_folder = |name, below: &str| variable(name).map(|folder| folder.join(below));
+    let in_folder =
+        |name, relative_path: &str| variable(name).map(|folder| folder.join(relative_path));
     variable(KNOWN_BROKERS_VARIABLE)
         .or_else(|| in_folder("XDG_CONFIG_HOME", "millrace/known_brokers"))
         .or_else(|| in_folder("HOME", ".config/millrace/known_brokers"))
@@ -314,10 +317,10 @@ pub(super) async fn retry_while_unreachable<T>(
 
 /// Returns whether an anonymous client was denied access.
 fn is_anonymous_denial(code: ErrorCode, message: &str) -> bool {
-    is_about_permissions(code) && message.starts_with("User:ANONYMOUS ")
+    is_permission_error(code) && message.starts_with("User:ANONYMOUS ")
 }
 
-pub(super) fn is_about_permissions(code: ErrorCode) -> bool {
+pub(super) fn is_permission_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::TopicAuthorizationFailed
@@ -333,7 +336,7 @@ fn rejection(code: ErrorCode) -> (Exit, &'static str) {
             Exit::NotFound,
             "; `millctl user list` shows the existing users",
         ),
-        code if is_about_permissions(code) => (
+        code if is_permission_error(code) => (
             Exit::Rejected,
             "; `millctl acl explain USER OPERATION RESOURCE` shows how to grant access",
         ),

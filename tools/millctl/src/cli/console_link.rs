@@ -24,25 +24,29 @@ struct Page(String);
 
 fn parse_page(text: &str) -> Result<Page, String> {
     let page = match text.split_once(':') {
-        Some(("topic", name)) if !name.is_empty() => Some(format!("topics/{}", escaped(name))),
-        Some(("group", name)) if !name.is_empty() => Some(format!("group?id={}", escaped(name))),
-        Some(("record", place)) => record(place),
+        Some(("topic", name)) if !name.is_empty() => {
+            Some(format!("topics/{}", percent_encode(name)))
+        }
+        Some(("group", name)) if !name.is_empty() => {
+            Some(format!("group?id={}", percent_encode(name)))
+        }
+        Some(("record", location)) => record(location),
         _ => None,
     };
     let expected = "expected topic:NAME, group:NAME or record:TOPIC/PARTITION@OFFSET";
     page.map(Page).ok_or_else(|| expected.to_owned())
 }
 
-fn record(place: &str) -> Option<String> {
-    let (topic, place) = place.rsplit_once('/')?;
-    let (partition, offset) = place.split_once('@')?;
+fn record(location: &str) -> Option<String> {
+    let (topic, location) = location.rsplit_once('/')?;
+    let (partition, offset) = location.split_once('@')?;
     let (partition, offset): (u32, u64) = (partition.parse().ok()?, offset.parse().ok()?);
-    let (topic, place) = (escaped(topic), format!("{partition}:{offset}"));
-    Some(format!("topics/{topic}?from={place}&at={place}"))
+    let (topic, location) = (percent_encode(topic), format!("{partition}:{offset}"));
+    Some(format!("topics/{topic}?from={location}&at={location}"))
 }
 
 /// Percent-encodes all bytes except the unreserved URL characters.
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let escaped = text.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
             char::from(byte).to_string()
@@ -75,8 +79,8 @@ pub(super) async fn run(
     let broker = brokers.find(|broker| broker.id == metadata.broker);
     let host = broker.and_then(|broker| broker.address).map(|it| it.0);
     let host = host.unwrap_or_else(|| address.ip().to_string());
-    let is_here = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) || host == "localhost";
-    if address.ip().is_loopback() && !is_here {
+    let is_local = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) || host == "localhost";
+    if address.ip().is_loopback() && !is_local {
         note(&format!(
             "the console listens only on the broker's loopback address; forward it with `ssh -L \
              {port}:{address} {host}`",
@@ -108,8 +112,8 @@ mod tests {
         ] {
             assert_eq!(parse_page(text), Ok(Page(path.to_owned())));
         }
-        for wrong in ["", "topic:", "orders", "record:orders/3", "record:orders@3"] {
-            assert!(parse_page(wrong).is_err(), "{wrong}");
+        for invalid in ["", "topic:", "orders", "record:orders/3", "record:orders@3"] {
+            assert!(parse_page(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -93,7 +93,7 @@ enum Form {
 
 /// The stop condition, apart from `--count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Until {
+enum StopCondition {
     /// Stop at the end offsets that the partitions had when reading began.
     End,
     /// Run until interrupted.
@@ -101,7 +101,7 @@ enum Until {
 }
 
 struct Printer<'a> {
-    form: Form,
+    format: Form,
     decoder: Option<Decoder>,
     topic: &'a str,
     buffer: Vec<u8>,
@@ -156,16 +156,16 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
     let topic = topic::find(client, &consume.topic).await?;
     let mut source = match &consume.group {
         Some(group) => Source::Member(Box::new(join(client, &consume, group).await?)),
-        None => Source::Alone(Box::new(open(client, &consume, &topic).await?)),
+        None => Source::Standalone(Box::new(open(client, &consume, &topic).await?)),
     };
-    let form = match (output.is_json(), consume.format) {
+    let format = match (output.is_json(), consume.format) {
         (true, _) => Form::Json,
         (false, template) => Form::Template(template.unwrap_or_else(Template::value_lines)),
     };
     let until = if consume.follow {
-        Until::Interrupted
+        StopCondition::Interrupted
     } else {
-        Until::End
+        StopCondition::End
     };
     let stdout = File::from(
         io::stdout()
@@ -173,22 +173,22 @@ pub(super) async fn run(client: &Client, consume: Consume, output: &Output) -> R
             .try_clone_to_owned()
             .map_err(|error| Failure::from_stdout(&error))?,
     );
-    let mut printing = Printer {
-        form,
+    let mut printer = Printer {
+        format,
         decoder: Decoder::new(&consume.registry),
         topic: &consume.topic,
         buffer: Vec::new(),
         stdout,
     };
     let count = consume.count.unwrap_or(u64::MAX);
-    let outcome = print_records(&mut source, &mut printing, until, count).await;
-    let outcome = outcome.map_err(|failure| topic::named(&topic, failure));
+    let outcome = print_records(&mut source, &mut printer, until, count).await;
+    let outcome = outcome.map_err(|failure| topic::with_topic_name(&topic, failure));
     // Print the buffered records before reporting an error.
-    printing.write()?;
-    let outcome = outcome.and(printing.decoder.map_or(Ok(()), Decoder::finish));
+    printer.write()?;
+    let outcome = outcome.and(printer.decoder.map_or(Ok(()), Decoder::finish));
     if let Source::Member(member) = source {
-        let left = member.close().await;
-        return outcome.and(left.map_err(|error| failure(&error)));
+        let closed = member.close().await;
+        return outcome.and(closed.map_err(|error| failure(&error)));
     }
     outcome
 }
@@ -246,36 +246,36 @@ async fn join(client: &Client, consume: &Consume, group: &str) -> Result<GroupCo
 
 async fn print_records(
     source: &mut Source,
-    printing: &mut Printer<'_>,
-    until: Until,
+    printer: &mut Printer<'_>,
+    until: StopCondition,
     count: u64,
 ) -> Result<(), Failure> {
     let interrupt = Interrupt::listen();
-    let mut left = count;
+    let mut remaining = count;
     let mut records = Vec::new();
-    while left > 0 && !interrupt.is_received() {
-        let max = usize::try_from(left).unwrap_or(usize::MAX);
+    while remaining > 0 && !interrupt.is_received() {
+        let max = usize::try_from(remaining).unwrap_or(usize::MAX);
         if matches!(source, Source::Member(_)) {
             // Write first, because requesting more records marks these as processed.
-            printing.write()?;
+            printer.write()?;
         }
         records.clear();
         let ready = poll_once(source.next(until, max, &mut records));
-        let come = if let Some(ready) = ready {
+        let fetched = if let Some(ready) = ready {
             ready
         } else {
             // No more records are ready, so flush the output before waiting.
-            printing.write()?;
+            printer.write()?;
             tokio::select! {
-                come = source.next(until, max, &mut records) => come,
+                fetched = source.next(until, max, &mut records) => fetched,
                 () = interrupt.pressed() => break,
             }
         };
-        match come {
+        match fetched {
             Ok(()) => {}
             // Reading continues after the lost records.
             Err(error @ ClientError::Lost { .. }) => {
-                printing.write()?;
+                printer.write()?;
                 note(&format!("warning: {error}"));
                 continue;
             }
@@ -285,11 +285,11 @@ async fn print_records(
             return Ok(());
         }
         for record in &mut records {
-            printing.print(record)?;
+            printer.print(record)?;
         }
-        left -= records.len() as u64;
+        remaining -= records.len() as u64;
     }
-    if left > 0 {
+    if remaining > 0 {
         Err(Failure::interrupted())
     } else {
         Ok(())
@@ -298,7 +298,7 @@ async fn print_records(
 
 /// The source of records.
 enum Source {
-    Alone(Box<Consumer>),
+    Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
 
@@ -306,19 +306,21 @@ impl Source {
     /// Appends at most `max` records, or none at the end.
     async fn next(
         &mut self,
-        until: Until,
+        until: StopCondition,
         max: usize,
         records: &mut Vec<ConsumerRecord>,
     ) -> Result<(), ClientError> {
         match (self, until) {
-            (Self::Alone(consumer), Until::End) => {
+            (Self::Standalone(consumer), StopCondition::End) => {
                 records.extend(consumer.next_before_end().await?);
             }
-            (Self::Alone(consumer), Until::Interrupted) => records.push(consumer.next().await?),
+            (Self::Standalone(consumer), StopCondition::Interrupted) => {
+                records.push(consumer.next().await?)
+            }
             (Self::Member(member), until) => {
                 let batch = match until {
-                    Until::End => member.next_batch_before_end(max).await?,
-                    Until::Interrupted => member.next_batch(max).await?,
+                    StopCondition::End => member.next_batch_before_end(max).await?,
+                    StopCondition::Interrupted => member.next_batch(max).await?,
                 };
                 records.extend(batch.into_iter().map(|record| record.record));
             }
@@ -340,10 +342,10 @@ fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
 impl Printer<'_> {
     fn print(&mut self, record: &mut ConsumerRecord) -> Result<(), Failure> {
         let schemas = self.decoder.as_mut().map(|it| it.apply(self.topic, record));
-        match &self.form {
+        match &self.format {
             Form::Template(template) => template.render(self.topic, record, &mut self.buffer),
             Form::Json => {
-                let record = JsonRecord::of(self.topic, record, schemas.unwrap_or_default());
+                let record = JsonRecord::new(self.topic, record, schemas.unwrap_or_default());
                 self.buffer.extend_from_slice(json(&record).as_bytes());
                 self.buffer.push(b'\n');
             }
@@ -363,7 +365,7 @@ impl Printer<'_> {
 }
 
 impl<'a> JsonRecord<'a> {
-    pub(super) fn of(topic: &'a str, record: &'a ConsumerRecord, schemas: Schemas) -> Self {
+    pub(super) fn new(topic: &'a str, record: &'a ConsumerRecord, schemas: Schemas) -> Self {
         let header = |header: &'a RecordHeader| JsonHeader {
             key: String::from_utf8_lossy(&header.key).into_owned(),
             value: JsonValue::of(header.value.as_deref()),

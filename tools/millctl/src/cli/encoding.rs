@@ -51,11 +51,11 @@ const WINDOWS_1252: [char; 32] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodingError {
     /// The input looks like UTF-16 but has no byte order mark.
-    Unmarked(Order),
+    MissingBom(Order),
     /// The input is UTF-32, which is not supported.
     Utf32,
     /// The input has an incomplete UTF-16 character.
-    Half,
+    IncompleteCharacter,
 }
 
 /// The byte order of UTF-16.
@@ -70,7 +70,7 @@ pub enum Order {
 impl fmt::Display for EncodingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unmarked(order) => {
+            Self::MissingBom(order) => {
                 let name = match order {
                     Order::Little => "utf-16le",
                     Order::Big => "utf-16be",
@@ -84,7 +84,7 @@ impl fmt::Display for EncodingError {
             Self::Utf32 => f.write_str(
                 "the input is UTF-32; convert it to UTF-8, or send the bytes with --binary",
             ),
-            Self::Half => f.write_str(
+            Self::IncompleteCharacter => f.write_str(
                 "incomplete UTF-16 character; the input is corrupt or has another encoding (see \
                  --encoding and --binary)",
             ),
@@ -105,18 +105,18 @@ const READ_LEN: usize = 64 << 10;
 #[derive(Debug)]
 pub struct TextReader<R> {
     source: R,
-    form: Form,
+    encoding: DetectedEncoding,
     /// Buffered bytes that have not been returned yet, already converted if needed.
-    ahead: Vec<u8>,
-    handed_out: usize,
+    buffered: Vec<u8>,
+    consumed: usize,
 }
 
 #[derive(Debug)]
-enum Form {
+enum DetectedEncoding {
     /// Not detected yet.
     Unknown(Encoding),
     Bytes,
-    Utf16(Units),
+    Utf16(Utf16Decoder),
     Windows1252,
     Failed(EncodingError),
 }
@@ -126,30 +126,30 @@ impl<R: Read> TextReader<R> {
     pub fn new(source: R, encoding: Encoding) -> Self {
         Self {
             source,
-            form: Form::Unknown(encoding),
-            ahead: Vec::new(),
-            handed_out: 0,
+            encoding: DetectedEncoding::Unknown(encoding),
+            buffered: Vec::new(),
+            consumed: 0,
         }
     }
 
     /// Reads until the encoding can be detected.
-    fn begin(&mut self, encoding: Encoding) -> io::Result<()> {
+    fn detect_encoding(&mut self, encoding: Encoding) -> io::Result<()> {
         let mut raw = Vec::new();
         loop {
-            let is_end = read_some(&mut self.source, &mut raw)? == 0;
+            let is_end = read_chunk(&mut self.source, &mut raw)? == 0;
             let Some((form, mark_len)) = detect(encoding, &raw, is_end) else {
                 continue;
             };
-            self.form = form;
+            self.encoding = form;
             raw.drain(..mark_len);
-            match &mut self.form {
-                Form::Utf16(units) => {
-                    if let Err(error) = units.convert(&raw, &mut self.ahead) {
-                        self.form = Form::Failed(error);
+            match &mut self.encoding {
+                DetectedEncoding::Utf16(units) => {
+                    if let Err(error) = units.convert(&raw, &mut self.buffered) {
+                        self.encoding = DetectedEncoding::Failed(error);
                     }
                 }
-                Form::Windows1252 => from_windows_1252(&raw, &mut self.ahead),
-                _ => self.ahead = raw,
+                DetectedEncoding::Windows1252 => from_windows_1252(&raw, &mut self.buffered),
+                _ => self.buffered = raw,
             }
             return Ok(());
         }
@@ -157,87 +157,97 @@ impl<R: Read> TextReader<R> {
 }
 
 impl<R: Read> Read for TextReader<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if let Form::Unknown(encoding) = self.form {
-            self.begin(encoding)?;
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let DetectedEncoding::Unknown(encoding) = self.encoding {
+            self.detect_encoding(encoding)?;
         }
         loop {
-            let ready = &self.ahead[self.handed_out..];
-            if !ready.is_empty() && !into.is_empty() {
-                let len = ready.len().min(into.len());
-                into[..len].copy_from_slice(&ready[..len]);
-                self.handed_out += len;
+            let ready = &self.buffered[self.consumed..];
+            if !ready.is_empty() && !buffer.is_empty() {
+                let len = ready.len().min(buffer.len());
+                buffer[..len].copy_from_slice(&ready[..len]);
+                self.consumed += len;
                 return Ok(len);
             }
-            self.ahead.clear();
-            self.handed_out = 0;
-            let units = match &mut self.form {
-                Form::Unknown(_) | Form::Bytes => return self.source.read(into),
-                Form::Windows1252 => {
+            self.buffered.clear();
+            self.consumed = 0;
+            let units = match &mut self.encoding {
+                DetectedEncoding::Unknown(_) | DetectedEncoding::Bytes => {
+                    return self.source.read(buffer);
+                }
+                DetectedEncoding::Windows1252 => {
                     let mut raw = Vec::new();
-                    if read_some(&mut self.source, &mut raw)? == 0 {
+                    if read_chunk(&mut self.source, &mut raw)? == 0 {
                         return Ok(0);
                     }
-                    from_windows_1252(&raw, &mut self.ahead);
+                    from_windows_1252(&raw, &mut self.buffered);
                     continue;
                 }
-                Form::Failed(error) => {
+                DetectedEncoding::Failed(error) => {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, *error));
                 }
-                Form::Utf16(units) => units,
+                DetectedEncoding::Utf16(units) => units,
             };
             let mut raw = Vec::new();
-            let converted = match read_some(&mut self.source, &mut raw)? {
-                0 if units.is_between_characters() => return Ok(0),
-                0 => Err(EncodingError::Half),
-                _ => units.convert(&raw, &mut self.ahead),
+            let converted = match read_chunk(&mut self.source, &mut raw)? {
+                0 if units.is_at_char_boundary() => return Ok(0),
+                0 => Err(EncodingError::IncompleteCharacter),
+                _ => units.convert(&raw, &mut self.buffered),
             };
             if let Err(error) = converted {
-                self.form = Form::Failed(error);
+                self.encoding = DetectedEncoding::Failed(error);
             }
         }
     }
 }
 
-fn read_some(source: &mut impl Read, into: &mut Vec<u8>) -> io::Result<usize> {
-    let len = into.len();
-    into.resize(len + READ_LEN, 0);
+fn read_chunk(source: &mut impl Read, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    let len = buffer.len();
+    buffer.resize(len + READ_LEN, 0);
     let read = loop {
-        match source.read(&mut into[len..]) {
+        match source.read(&mut buffer[len..]) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             outcome => break outcome,
         }
     };
-    into.truncate(len + read.as_ref().map_or(0, |read| *read));
+    buffer.truncate(len + read.as_ref().map_or(0, |read| *read));
     read
 }
 
 /// Returns the encoding and the length of its byte order mark, or `None` if more bytes are needed.
-fn detect(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(Form, usize)> {
+fn detect(encoding: Encoding, bytes: &[u8], is_end: bool) -> Option<(DetectedEncoding, usize)> {
     const UTF_8: &[u8] = b"\xef\xbb\xbf";
-    const LITTLE: &[u8] = b"\xff\xfe";
-    const BIG: &[u8] = b"\xfe\xff";
+    const UTF_16_LE: &[u8] = b"\xff\xfe";
+    const UTF_16_BE: &[u8] = b"\xfe\xff";
     const UTF_32: &[u8] = b"\xff\xfe\0\0";
-    let is = |mark: &[u8]| bytes.starts_with(mark);
+    let has_bom = |mark: &[u8]| bytes.starts_with(mark);
     let may_be = |mark: &[u8]| !is_end && bytes.len() < mark.len() && mark.starts_with(bytes);
-    if may_be(UTF_8) || may_be(BIG) || may_be(UTF_32) {
+    if may_be(UTF_8) || may_be(UTF_16_BE) || may_be(UTF_32) {
         return None;
     }
-    let utf16 = |order, mark_len| Some((Form::Utf16(Units::new(order)), mark_len));
+    let utf16 =
+        |order, mark_len| Some((DetectedEncoding::Utf16(Utf16Decoder::new(order)), mark_len));
     match encoding {
-        Encoding::Utf16Le => utf16(Order::Little, if is(LITTLE) { 2 } else { 0 }),
-        Encoding::Windows1252 => Some((Form::Windows1252, 0)),
-        Encoding::Utf16Be => utf16(Order::Big, if is(BIG) { 2 } else { 0 }),
-        Encoding::Auto | Encoding::Utf8 if is(UTF_8) => Some((Form::Bytes, UTF_8.len())),
-        Encoding::Utf8 => Some((Form::Bytes, 0)),
-        Encoding::Auto if is(UTF_32) => Some((Form::Failed(EncodingError::Utf32), bytes.len())),
-        Encoding::Auto if is(LITTLE) => utf16(Order::Little, LITTLE.len()),
-        Encoding::Auto if is(BIG) => utf16(Order::Big, BIG.len()),
+        Encoding::Utf16Le => utf16(Order::Little, if has_bom(UTF_16_LE) { 2 } else { 0 }),
+        Encoding::Windows1252 => Some((DetectedEncoding::Windows1252, 0)),
+        Encoding::Utf16Be => utf16(Order::Big, if has_bom(UTF_16_BE) { 2 } else { 0 }),
+        Encoding::Auto | Encoding::Utf8 if has_bom(UTF_8) => {
+            Some((DetectedEncoding::Bytes, UTF_8.len()))
+        }
+        Encoding::Utf8 => Some((DetectedEncoding::Bytes, 0)),
+        Encoding::Auto if has_bom(UTF_32) => {
+            Some((DetectedEncoding::Failed(EncodingError::Utf32), bytes.len()))
+        }
+        Encoding::Auto if has_bom(UTF_16_LE) => utf16(Order::Little, UTF_16_LE.len()),
+        Encoding::Auto if has_bom(UTF_16_BE) => utf16(Order::Big, UTF_16_BE.len()),
         Encoding::Auto => Some(
-            match unmarked_order(&bytes[..bytes.len().min(SAMPLE_LEN)]) {
+            match guess_byte_order(&bytes[..bytes.len().min(SAMPLE_LEN)]) {
                 // Return none of the bytes, because they might be misinterpreted.
-                Some(order) => (Form::Failed(EncodingError::Unmarked(order)), bytes.len()),
-                None => (Form::Bytes, 0),
+                Some(order) => (
+                    DetectedEncoding::Failed(EncodingError::MissingBom(order)),
+                    bytes.len(),
+                ),
+                None => (DetectedEncoding::Bytes, 0),
             },
         ),
     }
@@ -257,7 +267,7 @@ fn from_windows_1252(raw: &[u8], text: &mut Vec<u8>) {
 ///
 /// In Latin scripts, nearly every unit has a zero byte. Other scripts are recognized by a newline
 /// among units that are all valid characters and mostly not pairs of ASCII bytes.
-fn unmarked_order(bytes: &[u8]) -> Option<Order> {
+fn guess_byte_order(bytes: &[u8]) -> Option<Order> {
     let count = bytes.len() / 2;
     if count < 2 {
         return None;
@@ -293,33 +303,37 @@ impl Order {
 
 /// An incremental UTF-16 decoder.
 #[derive(Debug)]
-struct Units {
+struct Utf16Decoder {
     order: Order,
     /// The first byte of an incomplete unit.
-    half: Option<u8>,
+    pending_byte: Option<u8>,
     /// The high surrogate of an incomplete pair.
     high: Option<u16>,
 }
 
-impl Units {
+impl Utf16Decoder {
     fn new(order: Order) -> Self {
         Self {
             order,
-            half: None,
+            pending_byte: None,
             high: None,
         }
     }
 
-    fn is_between_characters(&self) -> bool {
-        self.half.is_none() && self.high.is_none()
+    fn is_at_char_boundary(&self) -> bool {
+        self.pending_byte.is_none() && self.high.is_none()
     }
 
     /// Appends the decoded characters to `text`, stopping at the first invalid one.
     fn convert(&mut self, raw: &[u8], text: &mut Vec<u8>) -> Result<(), EncodingError> {
-        let mut bytes = self.half.take().into_iter().chain(raw.iter().copied());
+        let mut bytes = self
+            .pending_byte
+            .take()
+            .into_iter()
+            .chain(raw.iter().copied());
         while let Some(first) = bytes.next() {
             let Some(second) = bytes.next() else {
-                self.half = Some(first);
+                self.pending_byte = Some(first);
                 return Ok(());
             };
             let unit = self.order.unit([first, second]);
@@ -332,7 +346,7 @@ impl Units {
                 None => char::decode_utf16([unit]).next(),
             };
             let Some(Ok(character)) = decoded else {
-                return Err(EncodingError::Half);
+                return Err(EncodingError::IncompleteCharacter);
             };
             text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
@@ -349,9 +363,9 @@ mod tests {
     struct Slow<'a>(&'a [u8]);
 
     impl Read for Slow<'_> {
-        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-            let into_len = into.len().min(1);
-            self.0.read(&mut into[..into_len])
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            let into_len = buffer.len().min(1);
+            self.0.read(&mut buffer[..into_len])
         }
     }
 
@@ -392,10 +406,10 @@ mod tests {
                 let bytes = utf16(&marked, order);
                 assert_eq!(read(&bytes, Encoding::Auto), plain);
                 assert_eq!(read(&bytes, encoding), plain);
-                let mut slowly = Vec::new();
+                let mut bytewise = Vec::new();
                 let mut reader = TextReader::new(Slow(&bytes), Encoding::Auto);
-                reader.read_to_end(&mut slowly).unwrap();
-                assert_eq!(slowly, plain.0);
+                reader.read_to_end(&mut bytewise).unwrap();
+                assert_eq!(bytewise, plain.0);
                 assert_eq!(read(&utf16(text, order), encoding), plain);
             }
         }
@@ -405,7 +419,7 @@ mod tests {
     fn utf_16_without_a_bom_is_reported() {
         for text in TEXTS {
             for order in [Order::Little, Order::Big] {
-                let expected = (Vec::new(), Some(EncodingError::Unmarked(order)));
+                let expected = (Vec::new(), Some(EncodingError::MissingBom(order)));
                 assert_eq!(
                     read(&utf16(text, order), Encoding::Auto),
                     expected,
@@ -451,13 +465,16 @@ mod tests {
 
     #[test]
     fn a_decoding_error_follows_the_preceding_text() {
-        let half = Some(EncodingError::Half);
+        let half = Some(EncodingError::IncompleteCharacter);
         assert_eq!(
             read(b"\xff\xfea\0\n\0b", Encoding::Auto),
             (b"a\n".to_vec(), half)
         );
-        let lone = b"\xfe\xff\0a\0\n\xdc\0\0b";
-        assert_eq!(read(lone, Encoding::Auto), (b"a\n".to_vec(), half));
+        let lone_surrogate = b"\xfe\xff\0a\0\n\xdc\0\0b";
+        assert_eq!(
+            read(lone_surrogate, Encoding::Auto),
+            (b"a\n".to_vec(), half)
+        );
         let cut = b"\xfe\xff\0a\xd8\0";
         assert_eq!(read(cut, Encoding::Auto), (b"a".to_vec(), half));
         let utf32 = Some(EncodingError::Utf32);

@@ -8,7 +8,7 @@ use std::io;
 #[repr(u8)]
 pub enum Exit {
     /// Success.
-    Done = 0,
+    Success = 0,
     /// An error that no other code describes.
     Other = 1,
     /// The command line was wrong.
@@ -109,8 +109,8 @@ mod tests {
 
     #[test]
     fn the_table_names_every_code() {
-        let every = [
-            Exit::Done,
+        let codes = [
+            Exit::Success,
             Exit::Other,
             Exit::Usage,
             Exit::NotFound,
@@ -124,7 +124,7 @@ mod tests {
             .lines()
             .filter_map(|line| line.split_whitespace().next()?.parse().ok())
             .collect();
-        assert_eq!(in_table, every.map(|exit| exit as u8));
+        assert_eq!(in_table, codes.map(|exit| exit as u8));
     }
 
     #[test]

@@ -17,7 +17,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// stopped by a service manager also releases its partitions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Interrupt {
-    pressed: Arc<AtomicBool>,
+    is_received: Arc<AtomicBool>,
     wake: Arc<Notify>,
 }
 
@@ -25,15 +25,15 @@ impl Interrupt {
     /// Installs handlers for both signals, for the rest of the process's lifetime.
     pub(super) fn listen() -> Self {
         let interrupt = Self::default();
-        let ours = interrupt.clone();
+        let handle = interrupt.clone();
         // If the handlers cannot be installed, the default behavior remains.
         let Ok(mut signals) = Signals::listen() else {
             return interrupt;
         };
         tokio::spawn(async move {
             signals.next().await;
-            ours.pressed.store(true, Ordering::Relaxed);
-            ours.wake.notify_one();
+            handle.is_received.store(true, Ordering::Relaxed);
+            handle.wake.notify_one();
             let _ = tokio::time::timeout(GRACE, signals.next()).await;
             std::process::exit(Exit::Interrupted as i32);
         });
@@ -42,7 +42,7 @@ impl Interrupt {
 
     /// Returns whether a signal was received.
     pub(super) fn is_received(&self) -> bool {
-        self.pressed.load(Ordering::Relaxed)
+        self.is_received.load(Ordering::Relaxed)
     }
 
     /// Waits until a signal has been received. Supports only one waiter.

@@ -73,7 +73,7 @@ impl Block {
 pub struct LineBlocks<R> {
     source: R,
     /// The bytes read after the last newline.
-    rest: BytesMut,
+    partial_line: BytesMut,
     next_line: u64,
     max_line_len: usize,
     at_end: bool,
@@ -86,7 +86,7 @@ impl<R: Read> LineBlocks<R> {
     pub fn new(source: R, max_line_len: usize) -> Self {
         Self {
             source,
-            rest: BytesMut::new(),
+            partial_line: BytesMut::new(),
             next_line: 1,
             max_line_len,
             at_end: false,
@@ -104,7 +104,7 @@ impl<R: Read> LineBlocks<R> {
             return Err(LineError::TooLong { line });
         }
         while !self.at_end {
-            let searched = self.rest.len();
+            let searched = self.partial_line.len();
             let read = match self.read_more() {
                 Ok(read) => read,
                 Err(error) => {
@@ -114,18 +114,18 @@ impl<R: Read> LineBlocks<R> {
             };
             if read == 0 {
                 self.at_end = true;
-                let last = std::mem::take(&mut self.rest);
+                let last = std::mem::take(&mut self.partial_line);
                 return if last.is_empty() {
                     Ok(None)
                 } else {
                     self.block(last).map(Some)
                 };
             }
-            if let Some(newline) = memchr::memrchr(b'\n', &self.rest[searched..]) {
-                let whole = self.rest.split_to(searched + newline + 1);
-                return self.block(whole).map(Some);
+            if let Some(newline) = memchr::memrchr(b'\n', &self.partial_line[searched..]) {
+                let complete_lines = self.partial_line.split_to(searched + newline + 1);
+                return self.block(complete_lines).map(Some);
             }
-            if self.rest.len() > self.max_line_len {
+            if self.partial_line.len() > self.max_line_len {
                 self.at_end = true;
                 return Err(LineError::TooLong {
                     line: self.next_line,
@@ -147,29 +147,29 @@ impl<R: Read> LineBlocks<R> {
     }
 
     fn read_more(&mut self) -> io::Result<usize> {
-        let len = self.rest.len();
-        if self.rest.capacity() - len < READ_LEN {
+        let len = self.partial_line.len();
+        if self.partial_line.capacity() - len < READ_LEN {
             let mut larger = BytesMut::with_capacity(ALLOCATION_LEN.max(len * 2 + READ_LEN));
-            larger.extend_from_slice(&self.rest);
-            self.rest = larger;
+            larger.extend_from_slice(&self.partial_line);
+            self.partial_line = larger;
         }
-        self.rest.resize(len + READ_LEN, 0);
+        self.partial_line.resize(len + READ_LEN, 0);
         let read = loop {
-            match self.source.read(&mut self.rest[len..]) {
+            match self.source.read(&mut self.partial_line[len..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 outcome => break outcome,
             }
         };
-        self.rest
+        self.partial_line
             .truncate(len + read.as_ref().map_or(0, |read| *read));
         read
     }
 
     /// Returns the lines before the first overlong one, or the error if that is the first line.
-    fn block(&mut self, whole: BytesMut) -> Result<Block, LineError> {
+    fn block(&mut self, complete_lines: BytesMut) -> Result<Block, LineError> {
         let mut block = Block {
             first_line: self.next_line,
-            bytes: whole.freeze(),
+            bytes: complete_lines.freeze(),
         };
         let mut valid_len = 0;
         let too_long = block.lines().find(|(number, line)| {
@@ -233,12 +233,12 @@ mod tests {
     struct Pieces(Vec<&'static [u8]>);
 
     impl Read for Pieces {
-        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             if self.0.is_empty() {
                 return Ok(0);
             }
             let piece = self.0.remove(0);
-            into[..piece.len()].copy_from_slice(piece);
+            buffer[..piece.len()].copy_from_slice(piece);
             Ok(piece.len())
         }
     }
@@ -248,14 +248,14 @@ mod tests {
 
     fn lines(pieces: Vec<&'static [u8]>, max: usize) -> Cut {
         let mut blocks = LineBlocks::new(Pieces(pieces), max);
-        let mut all = Vec::new();
+        let mut results = Vec::new();
         loop {
             match blocks.next_block() {
-                Ok(Some(block)) => all.extend(block.lines()),
-                Ok(None) => return (all, None),
+                Ok(Some(block)) => results.extend(block.lines()),
+                Ok(None) => return (results, None),
                 Err(LineError::TooLong { line }) => {
                     assert!(matches!(blocks.next_block(), Ok(None)));
-                    return (all, Some(line));
+                    return (results, Some(line));
                 }
                 Err(error) => panic!("{error:?}"),
             }
@@ -271,8 +271,8 @@ mod tests {
     #[test]
     fn lines_are_split_across_read_boundaries() {
         let expected = numbered(&[b"one", b"", b"two\r", b"\xff\x00", b"last"]);
-        let whole = lines(vec![b"one\n\ntwo\r\n\xff\x00\nlast"], 10);
-        assert_eq!(whole, (expected.clone(), None));
+        let single_read = lines(vec![b"one\n\ntwo\r\n\xff\x00\nlast"], 10);
+        assert_eq!(single_read, (expected.clone(), None));
         let bytewise = b"one\n\ntwo\r\n\xff\x00\nlast".chunks(1).collect();
         assert_eq!(lines(bytewise, 10), (expected, None));
     }
@@ -322,10 +322,10 @@ mod tests {
     #[test]
     fn the_thread_delivers_and_ends() {
         let mut receiver = read_in_background(&b"a\nb"[..], 10).unwrap();
-        let mut all = Vec::new();
+        let mut results = Vec::new();
         while let Some(block) = receiver.blocking_recv() {
-            all.extend(block.unwrap().lines());
+            results.extend(block.unwrap().lines());
         }
-        assert_eq!(all, numbered(&[b"a", b"b"]));
+        assert_eq!(results, numbered(&[b"a", b"b"]));
     }
 }

@@ -160,7 +160,7 @@ pub fn main() -> Exit {
     let millctl = parse(&arguments).unwrap_or_else(|error| error.exit());
     let json = millctl.json;
     match run(millctl) {
-        Ok(()) => Exit::Done,
+        Ok(()) => Exit::Success,
         Err(failure) => {
             output::print_failure(&failure, json);
             failure.exit
@@ -289,9 +289,9 @@ fn completions(shell: clap_complete::Shell, output: &Output) -> Result<(), Failu
     output.bytes(&script)
 }
 
-fn write_manual(into: &Path) -> Result<(), Failure> {
-    clap_mangen::generate_to(Millctl::command(), into).map_err(|error| {
-        let text = format!("cannot write to {}: {error}", into.display());
+fn write_manual(dir: &Path) -> Result<(), Failure> {
+    clap_mangen::generate_to(Millctl::command(), dir).map_err(|error| {
+        let text = format!("cannot write to {}: {error}", dir.display());
         Failure::new(Exit::Other, text)
     })
 }
@@ -362,7 +362,7 @@ mod tests {
 
     /// Splits a command into words like a shell: single quotes group, and a backslash outside them
     /// escapes the next character.
-    fn words(line: &str) -> Vec<OsString> {
+    fn split_words(line: &str) -> Vec<OsString> {
         let (mut words, mut word, mut letters) = (Vec::new(), None::<String>, line.chars());
         while let Some(letter) = letters.next() {
             match letter {
@@ -425,7 +425,7 @@ mod tests {
                 let line = of_millctl.or_else(|| command.strip_prefix("millctl "));
                 let line = line.expect("it is a command of millctl");
                 let line = line.replace("\"$(printf '\\t')\"", "'\t'");
-                let arguments = [vec!["millctl".into()], words(&line)].concat();
+                let arguments = [vec!["millctl".into()], split_words(&line)].concat();
                 let read = parse(&arguments);
                 let read = read.unwrap_or_else(|error| panic!("{command}: {error}"));
                 let description = format!("{read:?}");

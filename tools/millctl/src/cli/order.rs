@@ -19,8 +19,8 @@ pub(super) fn options_last(command: &Command, arguments: &[OsString]) -> Option<
             .to_str()
             .and_then(|name| command.find_subcommand(name))
         {
-            Some(found) => {
-                command = found;
+            Some(subcommand) => {
+                command = subcommand;
                 ordered.push(argument.clone());
             }
             None => options.push(argument.clone()),

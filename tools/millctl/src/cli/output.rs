@@ -78,8 +78,8 @@ pub fn table(rows: &[Vec<String>]) -> String {
     let numeric: Vec<bool> = (0..columns)
         .map(|c| {
             let has_digits = |cell: &String| cell.bytes().any(|b| b.is_ascii_digit());
-            let all = cells(c).skip(1).all(|cell| is_number(cell));
-            all && cells(c).skip(1).any(has_digits)
+            let is_numeric = cells(c).skip(1).all(|cell| is_number(cell));
+            is_numeric && cells(c).skip(1).any(has_digits)
         })
         .collect();
     let mut text = String::new();

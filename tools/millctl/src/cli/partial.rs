@@ -2,7 +2,7 @@
 
 use millrace_client::{Client, ClientError};
 
-use super::connect::is_about_permissions;
+use super::connect::is_permission_error;
 use super::output::note;
 
 /// A request that succeeds only for a user who may see everything.
@@ -21,7 +21,7 @@ pub(super) async fn hint(client: &Client, is_empty: bool) {
     }
     let response = client.observe(FULL_ACCESS_PROBE).await;
     if let Err(ClientError::Broker { code, .. } | ClientError::Refused { code, .. }) = response
-        && is_about_permissions(code)
+        && is_permission_error(code)
     {
         note(
             "showing only what anonymous clients may see; authenticate with --credentials, \

@@ -163,7 +163,7 @@ pub(super) async fn run(
     }
     let report = sending.report(started.elapsed());
     if let Err(failure) = outcome {
-        return Err(sending.with_count(topic::named(&topic, failure), &report));
+        return Err(sending.with_count(topic::with_topic_name(&topic, failure), &report));
     }
     note(&report.text());
     if output.is_json() {
@@ -201,7 +201,7 @@ impl<'a> RecordSender<'a> {
             producer,
             text: TextLines::new(Form {
                 separator: produce.key_separator.clone(),
-                keeps_returns: produce.keep_cr,
+                keeps_carriage_returns: produce.keep_cr,
                 is_binary: produce.binary,
             }),
             headers: produce.headers.iter().map(header).collect(),
@@ -376,10 +376,10 @@ async fn warn_about_retries(
     progress: ProgressBar,
     timeout: Duration,
 ) {
-    let mut episode = ErrorBurst::default();
+    let mut burst = ErrorBurst::default();
     loop {
         let error = retried_errors.next().await;
-        if !episode.should_report(error.code(), Instant::now()) {
+        if !burst.should_report(error.code(), Instant::now()) {
             continue;
         }
         let line = format!("warning: {error}. Trying again for up to {timeout:?}");
@@ -401,9 +401,9 @@ impl ErrorBurst {
             *self = Self::default();
         }
         self.last = Some(now);
-        let lasts = now - *self.since.get_or_insert(now) >= RETRY_WARNING_DELAY;
+        let is_persistent = now - *self.since.get_or_insert(now) >= RETRY_WARNING_DELAY;
         let is_new = self.reported != Some(code);
-        if is_new && (lasts || code == ErrorCode::KafkaStorageError) {
+        if is_new && (is_persistent || code == ErrorCode::KafkaStorageError) {
             self.reported = Some(code);
             return true;
         }
@@ -504,25 +504,25 @@ mod tests {
             report(1, 5, 0.01),
             "1 record, 5 B in 0.01 s: 100 records/s, 500 B/s"
         );
-        let much = "2000000 records, 2.0 GB in 4.00 s: 500000 records/s, 500.0 MB/s";
-        assert_eq!(report(2_000_000, 2_000_000_000, 4.0), much);
+        let large_summary = "2000000 records, 2.0 GB in 4.00 s: 500000 records/s, 500.0 MB/s";
+        assert_eq!(report(2_000_000, 2_000_000_000, 4.0), large_summary);
     }
 
     #[test]
     fn only_a_full_disk_and_persistent_errors_are_reported_once() {
         let start = Instant::now();
-        let mut episode = ErrorBurst::default();
+        let mut burst = ErrorBurst::default();
         let mut should_report =
-            |code, seconds| episode.should_report(code, start + Duration::from_secs(seconds));
-        let (away, full) = (ErrorCode::UnknownServerError, ErrorCode::KafkaStorageError);
+            |code, seconds| burst.should_report(code, start + Duration::from_secs(seconds));
+        let (unavailable, full) = (ErrorCode::UnknownServerError, ErrorCode::KafkaStorageError);
         assert!(
-            !should_report(away, 0)
-                && !should_report(away, 1)
-                && should_report(away, 3)
-                && !should_report(away, 4)
+            !should_report(unavailable, 0)
+                && !should_report(unavailable, 1)
+                && should_report(unavailable, 3)
+                && !should_report(unavailable, 4)
         );
         assert!(should_report(full, 5) && !should_report(full, 6));
-        assert!(!should_report(away, 20) && should_report(full, 20));
+        assert!(!should_report(unavailable, 20) && should_report(full, 20));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::connect::{failure, is_about_permissions};
+use super::connect::{failure, is_permission_error};
 use super::exit::Failure;
 
 /// Fails only if the user lacks permission. Other errors are part of the reports.
@@ -44,7 +44,7 @@ fn reason(error: &ClientError) -> Result<String, Failure> {
         return Ok(error.to_string());
     };
     match *code {
-        code if is_about_permissions(code) => Err(failure(error)),
+        code if is_permission_error(code) => Err(failure(error)),
         ErrorCode::InvalidRequest => Ok("it runs an older release".to_owned()),
         ErrorCode::BrokerIdNotRegistered => Ok("it is stopped or fenced".to_owned()),
         _ => Ok(error.to_string()),

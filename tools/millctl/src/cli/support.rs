@@ -21,7 +21,7 @@ use millrace_client::{Client, Metadata, broker_addresses, own_broker_process};
 use serde::Serialize;
 
 use self::archive::{Missing, Parts};
-use self::process::{of_process, output_of, without_process};
+use self::process::{collect_from_process, output_of, without_process};
 use super::connect::BrokerOptions;
 use super::exit::{Exit, Failure};
 use super::output::{Output, note, table};
@@ -101,7 +101,7 @@ pub(super) async fn run(
             parts.add("all that a broker tells", Err(failure.message));
             let target = Target {
                 folder: "broker".to_owned(),
-                address: broker.named().to_owned(),
+                address: broker.broker_list().to_owned(),
             };
             collect_machine(&target, &mut parts).await;
         }
@@ -148,7 +148,7 @@ async fn collect_cluster(
     parts: &mut Parts,
 ) -> (String, Vec<Target>) {
     for (name, command) in OF_CLUSTER {
-        parts.add(name, millctl(broker.named(), broker, command));
+        parts.add(name, millctl(broker.broker_list(), broker, command));
     }
     let metadata = match client.metadata(None).await {
         Ok(metadata) => metadata,
@@ -161,7 +161,7 @@ async fn collect_cluster(
     let versions = format!("broker {} {}\n", metadata.broker, metadata.version);
     let mut targets = vec![Target {
         folder: format!("broker-{}", metadata.broker),
-        address: broker.named().to_owned(),
+        address: broker.broker_list().to_owned(),
     }];
     for other in metadata
         .brokers
@@ -188,9 +188,9 @@ async fn collect_broker(target: &Target, broker: &BrokerOptions, parts: &mut Par
     for (name, command) in OF_BROKER {
         let path = format!("{}/{name}", target.folder);
         let created = millctl(&target.address, broker, command);
-        let is_away = created.is_err() && name == OF_BROKER[0].0;
+        let is_unreachable = created.is_err() && name == OF_BROKER[0].0;
         parts.add(&path, created);
-        if is_away {
+        if is_unreachable {
             // The remaining commands would time out too.
             break;
         }
@@ -203,7 +203,7 @@ async fn collect_machine(target: &Target, parts: &mut Parts) {
     let addresses = broker_addresses(&target.address).await.unwrap_or_default();
     let process = addresses.into_iter().find_map(own_broker_process);
     let files = match process {
-        Some(process) => of_process(process),
+        Some(process) => collect_from_process(process),
         None => without_process(),
     };
     for (name, created) in files {
@@ -255,8 +255,8 @@ async fn log_sizes(client: &Client, metadata: &Metadata) -> Result<Vec<u8>, Stri
                 ],
                 Err(error) => vec![error.to_string()],
             };
-            let place = [topic.name.clone(), partition.to_string()];
-            rows.push(place.into_iter().chain(cells).collect());
+            let key_cells = [topic.name.clone(), partition.to_string()];
+            rows.push(key_cells.into_iter().chain(cells).collect());
         }
     }
     Ok((table(&rows) + &rest).into_bytes())

@@ -128,9 +128,9 @@ fn escaped_byte(bytes: &mut impl Iterator<Item = u8>) -> Result<u8, String> {
     })
 }
 
-fn unknown(lead: char, byte: u8) -> String {
+fn unknown(prefix: char, byte: u8) -> String {
     format!(
-        "{lead}{} is not a valid escape; the escapes are {ESCAPES}",
+        "{prefix}{} is not a valid escape; the escapes are {ESCAPES}",
         char::from(byte)
     )
 }

@@ -2,7 +2,7 @@
 //! mistakes with their line numbers.
 
 use bytes::Bytes;
-use millrace_console::summaries::counted;
+use millrace_console::summaries::pluralize;
 
 use super::exit::{Exit, Failure};
 use super::lines::{Block, text_of};
@@ -13,7 +13,7 @@ pub(super) struct Form {
     /// The separator between key and value.
     pub(super) separator: Option<String>,
     /// Whether carriage returns are kept.
-    pub(super) keeps_returns: bool,
+    pub(super) keeps_carriage_returns: bool,
     /// Whether the lines are binary data.
     pub(super) is_binary: bool,
 }
@@ -21,7 +21,7 @@ pub(super) struct Form {
 /// Parses lines in order.
 #[derive(Debug)]
 pub(super) struct TextLines {
-    form: Form,
+    format: Form,
     has_warned: bool,
     /// The number of blank lines that became records.
     blank_records: u64,
@@ -33,9 +33,9 @@ pub(super) struct TextLines {
 type KeyValue = (Option<Bytes>, Bytes);
 
 impl TextLines {
-    pub(super) fn new(form: Form) -> Self {
+    pub(super) fn new(format: Form) -> Self {
         Self {
-            form,
+            format,
             has_warned: false,
             blank_records: 0,
             blank: None,
@@ -46,27 +46,27 @@ impl TextLines {
     /// but may be a mistake.
     pub(super) fn check(&mut self, block: &Block) -> Result<Option<String>, Failure> {
         let Form {
-            keeps_returns,
+            keeps_carriage_returns,
             is_binary,
             ..
-        } = self.form;
+        } = self.format;
         if is_binary {
             return Ok(None);
         }
         let is_one_line = block.first_line == 1 && !block.bytes.contains(&b'\n');
-        if is_one_line && !keeps_returns && text_of(block.bytes.clone()).contains(&b'\r') {
-            let what = "the input has carriage returns but no newline; pipe it through `tr '\\r' '\\n'` to \
+        if is_one_line && !keeps_carriage_returns && text_of(block.bytes.clone()).contains(&b'\r') {
+            let message = "the input has carriage returns but no newline; pipe it through `tr '\\r' '\\n'` to \
                  split it into lines, or use --keep-cr to send one record";
-            return Err(at_line(1, Failure::new(Exit::Other, what)));
+            return Err(at_line(1, Failure::new(Exit::Other, message)));
         }
         if self.has_warned || str::from_utf8(&block.bytes).is_ok() {
             return Ok(None);
         }
         self.has_warned = true;
-        let odd = block
+        let invalid_line = block
             .lines()
             .find(|(_, line)| str::from_utf8(line).is_err());
-        let line = odd.map_or(block.first_line, |(line, _)| line);
+        let line = invalid_line.map_or(block.first_line, |(line, _)| line);
         Ok(Some(format!(
             "line {line} is not valid UTF-8 and is sent unchanged; convert text with --encoding \
              windows-1252 or `iconv`, or use --binary for binary data"
@@ -75,7 +75,7 @@ impl TextLines {
 
     /// Returns a warning if blank lines have become records.
     pub(super) fn blank_warning(&self) -> Option<String> {
-        let count = counted(self.blank_records, "blank line");
+        let count = pluralize(self.blank_records, "blank line");
         (self.blank_records > 0)
             .then(|| format!("the records include {count}; `grep '\\S'` removes such lines"))
     }
@@ -85,23 +85,24 @@ impl TextLines {
     /// With a key separator, blank lines are skipped at the end of the input, where editors leave
     /// them, and are an error elsewhere. Without a separator, a blank line is an empty value.
     pub(super) fn read(&mut self, line: u64, bytes: Bytes) -> Result<Option<KeyValue>, Failure> {
-        let bytes = match self.form.is_binary || self.form.keeps_returns {
+        let bytes = match self.format.is_binary || self.format.keeps_carriage_returns {
             true => bytes,
             false => text_of(bytes),
         };
-        let Some(separator) = &self.form.separator else {
-            self.blank_records += u64::from(!self.form.is_binary && bytes.trim_ascii().is_empty());
+        let Some(separator) = &self.format.separator else {
+            self.blank_records +=
+                u64::from(!self.format.is_binary && bytes.trim_ascii().is_empty());
             return Ok(Some((None, bytes)));
         };
         let split = split_key(&bytes, separator.as_bytes());
-        if split.is_none() && !self.form.is_binary && bytes.trim_ascii().is_empty() {
+        if split.is_none() && !self.format.is_binary && bytes.trim_ascii().is_empty() {
             self.blank.get_or_insert(line);
             return Ok(None);
         }
         match (self.blank, split) {
             (None, Some((key, value))) => Ok(Some((Some(key), value))),
-            (None, None) => Err(without_key(line, separator, &bytes)),
-            (Some(blank), _) => Err(without_key(blank, separator, b"")),
+            (None, None) => Err(missing_key_failure(line, separator, &bytes)),
+            (Some(blank), _) => Err(missing_key_failure(blank, separator, b"")),
         }
     }
 }
@@ -111,12 +112,12 @@ fn split_key(line: &Bytes, separator: &[u8]) -> Option<(Bytes, Bytes)> {
     Some((line.slice(..at), line.slice(at + separator.len()..)))
 }
 
-fn without_key(line: u64, separator: &str, bytes: &[u8]) -> Failure {
-    let mut what = format!("the line has no key separator '{separator}'");
+fn missing_key_failure(line: u64, separator: &str, bytes: &[u8]) -> Failure {
+    let mut message = format!("the line has no key separator '{separator}'");
     if separator == "\\t" && bytes.contains(&b'\t') {
-        what += ", which is a backslash followed by t; in most shells, write a tab as $'\\t'";
+        message += ", which is a backslash followed by t; in most shells, write a tab as $'\\t'";
     }
-    at_line(line, Failure::new(Exit::Other, what))
+    at_line(line, Failure::new(Exit::Other, message))
 }
 
 /// Prefixes a failure's message with a line number.
@@ -132,7 +133,7 @@ mod tests {
     fn lines(separator: Option<&str>) -> TextLines {
         TextLines::new(Form {
             separator: separator.map(str::to_owned),
-            keeps_returns: false,
+            keeps_carriage_returns: false,
             is_binary: false,
         })
     }
@@ -187,7 +188,7 @@ mod tests {
         assert_eq!(text.check(&block(b"\xff\n")).unwrap(), None);
         assert_eq!(text.check(&block(b"a\r")).unwrap(), None);
         assert!(text.check(&block(b"a\rb\r")).is_err());
-        text.form.is_binary = true;
+        text.format.is_binary = true;
         assert_eq!(text.check(&block(b"a\rb\r")).unwrap(), None);
     }
 }

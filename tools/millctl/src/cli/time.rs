@@ -14,13 +14,13 @@ const DAY_SECONDS: i64 = 86_400;
 
 /// Numbers that are probably Unix seconds, as from `date +%s`: 2001 to 2286 as seconds, but early
 /// 1970 as milliseconds.
-const SECONDS_OF_TODAY: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+const LIKELY_UNIX_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// The maximum timeout: one day.
 const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Parses a time: `1730000000000`, `2026-11-22T13:29:15Z`, `2026-11-22T14:29:15.250+01:00` or
-/// `2 hours ago`.
+/// `2 hours parse_relative`.
 ///
 /// # Errors
 /// A message that describes the problem.
@@ -33,14 +33,14 @@ fn timestamp_at(text: &str, now: i64) -> Result<Timestamp, String> {
         let ms = text
             .parse::<i64>()
             .map_err(|_| format!("'{text}' is too far in the future"))?;
-        if SECONDS_OF_TODAY.contains(&ms) {
+        if LIKELY_UNIX_SECONDS.contains(&ms) {
             return Err(format!(
                 "'{text}' looks like seconds since 1970; times are in milliseconds: {text}000"
             ));
         }
         return Ok(Timestamp(ms));
     }
-    if let Some(ms) = rfc3339(text).or_else(|| ago(text, now)) {
+    if let Some(ms) = rfc3339(text).or_else(|| parse_relative(text, now)) {
         return Ok(Timestamp(ms));
     }
     let day = match text.to_ascii_lowercase().as_str() {
@@ -63,8 +63,8 @@ fn timestamp_at(text: &str, now: i64) -> Result<Timestamp, String> {
     })
 }
 
-/// Parses a relative time such as `2 hours ago` or `90m ago`.
-fn ago(text: &str, now: i64) -> Option<i64> {
+/// Parses a relative time such as `2 hours parse_relative` or `90m parse_relative`.
+fn parse_relative(text: &str, now: i64) -> Option<i64> {
     let length = text.to_ascii_lowercase();
     let length = length.strip_suffix("ago")?.trim_end();
     let ms = parse_duration_ms(length).ok()?;
@@ -117,13 +117,13 @@ pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
         },
     };
     let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
-    let spelled = || {
+    let parse_period = || {
         let period = spelling::period(text).filter(|_| has_unit)?;
         i64::try_from(period.as_millis()).ok()
     };
     seconds
         .and_then(|seconds| seconds.checked_mul(SECOND_MS))
-        .or_else(spelled)
+        .or_else(parse_period)
         .ok_or_else(|| {
             format!(
                 "'{text}' is not a valid duration; use a form such as 90s, 15m, 1d12h or PT1H30M"
@@ -225,8 +225,8 @@ fn fraction_ms(fraction: &str) -> Option<i64> {
 }
 
 /// Parses exactly `N` numbers with exactly these widths.
-fn fields<const N: usize>(text: &str, between: char, widths: &[usize; N]) -> Option<[i64; N]> {
-    let mut parts = text.split(between);
+fn fields<const N: usize>(text: &str, separator: char, widths: &[usize; N]) -> Option<[i64; N]> {
+    let mut parts = text.split(separator);
     let mut numbers = [0; N];
     for (number, width) in numbers.iter_mut().zip(widths) {
         let part = parts.next().filter(|part| part.len() == *width)?;
@@ -274,7 +274,7 @@ mod tests {
         for (text, ms) in cases {
             assert_eq!(parse_duration_ms(text), Ok(ms), "{text}");
         }
-        let wrong = [
+        let invalid = [
             "",
             "5",
             "s",
@@ -290,7 +290,7 @@ mod tests {
             "9223372036854775807d",
             "1\u{e9}",
         ];
-        for text in wrong {
+        for text in invalid {
             assert!(parse_duration_ms(text).is_err(), "{text}");
         }
     }
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_have_the_unit_of_their_option() {
+    fn durations_use_the_unit_of_their_option() {
         assert_eq!(parse_seconds("30"), Ok(Duration::from_secs(30)));
         assert_eq!(parse_seconds("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_seconds("5 min"), Ok(Duration::from_secs(300)));

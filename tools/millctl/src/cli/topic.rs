@@ -6,7 +6,7 @@ use millrace_model::{BrokerId, LogId, Offset, PartitionId};
 use millrace_wire::{PartitionReplicas, Topic, TopicConfig};
 use serde::Serialize;
 
-use super::cluster::listed;
+use super::cluster::format_ids;
 use super::connect::{failure, unknown_topic};
 use super::exit::Failure;
 use super::output::{Output, table};
@@ -118,7 +118,7 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<Topic, Failure> 
 }
 
 /// Replaces the topic id in a failure's message with the topic name.
-pub(super) fn named(topic: &Topic, failure: Failure) -> Failure {
+pub(super) fn with_topic_name(topic: &Topic, failure: Failure) -> Failure {
     let message = failure.message.replace(&topic.id.to_string(), &topic.name);
     Failure { message, ..failure }
 }
@@ -244,22 +244,22 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
         is_default: c.is_default,
     };
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect();
-    let held = |(partition, held): (usize, &PartitionReplicas)| PartitionRow {
+    let entry = |(partition, entry): (usize, &PartitionReplicas)| PartitionRow {
         partition,
-        leader: held.leader.broker.map(|broker| broker.0),
-        leader_epoch: held.leader.epoch.0,
-        replicas: ids(&held.replicas),
-        isr: ids(&held.in_sync),
+        leader: entry.leader.broker.map(|broker| broker.0),
+        leader_epoch: entry.leader.epoch.0,
+        replicas: ids(&entry.replicas),
+        isr: ids(&entry.in_sync),
     };
     let described = Described {
-        delayed: Delayed::of(client, name, &description.configs).await?,
+        delayed: Delayed::fetch(client, name, &description.configs).await?,
         name: topic.name,
         id: topic.id.to_string(),
         partitions: description
             .partitions
             .iter()
             .enumerate()
-            .map(held)
+            .map(entry)
             .collect(),
         configs: description.configs.into_iter().map(setting).collect(),
     };
@@ -277,8 +277,8 @@ async fn run_describe(client: &Client, name: &str, output: &Output) -> Result<()
             vec![
                 p.partition.to_string(),
                 leader,
-                listed(&p.replicas),
-                listed(&p.isr),
+                format_ids(&p.replicas),
+                format_ids(&p.isr),
             ]
         });
         let partitions = table(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
@@ -303,7 +303,7 @@ struct Delayed {
 }
 
 impl Delayed {
-    async fn of(
+    async fn fetch(
         client: &Client,
         topic: &str,
         configs: &[TopicConfig],

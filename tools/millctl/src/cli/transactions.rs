@@ -17,7 +17,7 @@ use super::partial;
 use super::time::now_ms;
 
 /// Maximum number of characters of a transactional id in a table.
-const SHOWN: usize = 60;
+const MAX_ID_CHARS: usize = 60;
 
 /// Timeout for a broker's report on its blocked partitions.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,52 +84,55 @@ pub(super) async fn run(
 }
 
 async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), Failure> {
-    let is_wanted = |info: &TransactionInfo| {
+    let matches_filter = |info: &TransactionInfo| {
         let mut states = list.states.iter();
         list.states.is_empty() || states.any(|state| state.eq_ignore_ascii_case(&info.state))
     };
     let listed = client.list_transactions().await;
     let listed = listed.map_err(|error| failure(&error))?.into_iter();
-    let shown: Vec<TransactionRow> = listed.filter(is_wanted).map(TransactionRow::of).collect();
-    output.result(&shown, |shown| {
+    let transactions: Vec<TransactionRow> = listed
+        .filter(matches_filter)
+        .map(TransactionRow::from_info)
+        .collect();
+    output.result(&transactions, |transactions| {
         let now = now_ms();
         let heading = ["ID", "STATE", "PRODUCER", "EPOCH", "OPEN FOR", "PARTITIONS"];
-        let rows = shown.iter().map(|it| {
+        let rows = transactions.iter().map(|it| {
             vec![
-                visible(&it.transactional_id, SHOWN),
+                visible(&it.transactional_id, MAX_ID_CHARS),
                 it.state.clone(),
                 it.producer_id.to_string(),
                 it.producer_epoch.to_string(),
                 it.started_ms
-                    .map_or_else(|| "-".to_owned(), |since| age_of(now, since)),
-                places(&it.partitions),
+                    .map_or_else(|| "-".to_owned(), |since| format_age(now, since)),
+                format_partitions(&it.partitions),
             ]
         });
         headed(&heading, rows)
     })?;
-    partial::hint(client, shown.is_empty() && list.states.is_empty()).await;
+    partial::hint(client, transactions.is_empty() && list.states.is_empty()).await;
     Ok(())
 }
 
 async fn run_describe(client: &Client, id: &str, output: &Output) -> Result<(), Failure> {
-    let shown = TransactionRow::of(find(client, id).await?);
-    output.result(&shown, |it| {
+    let row = TransactionRow::from_info(find(client, id).await?);
+    output.result(&row, |it| {
         let opened = match it.started_ms {
             Some(since) => format!(
                 "since {} UTC ({})",
-                utc_of(since),
-                age_of(now_ms(), since)
+                format_utc(since),
+                format_age(now_ms(), since)
             ),
             None => "nothing".to_owned(),
         };
         let timeout = age(f64::from(it.timeout_ms) / 1000.0);
         format!(
             "id          {}\nstate       {}\nproducer    {}, epoch {}\nopen        {opened}\ntimeout     {timeout}\npartitions  {}\n",
-            visible(&it.transactional_id, SHOWN),
+            visible(&it.transactional_id, MAX_ID_CHARS),
             it.state,
             it.producer_id,
             it.producer_epoch,
-            places(&it.partitions)
+            format_partitions(&it.partitions)
         )
     })
 }
@@ -144,11 +147,11 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
     }
 
     // Look the id up first, because aborting an unknown id would create it.
-    let before = TransactionRow::of(find(client, id).await?);
+    let before = TransactionRow::from_info(find(client, id).await?);
     let is_open = before.started_ms.is_some();
     if is_open {
-        let taken = client.abort_transaction(id).await;
-        taken.map_err(|error| failure(&error))?;
+        let result = client.abort_transaction(id).await;
+        result.map_err(|error| failure(&error))?;
     }
     let aborted = Aborted {
         transactional_id: before.transactional_id,
@@ -156,12 +159,12 @@ async fn run_abort(client: &Client, id: &str, output: &Output) -> Result<(), Fai
         partitions: before.partitions,
     };
     output.result(&aborted, |it| {
-        let id = visible(&it.transactional_id, SHOWN);
+        let id = visible(&it.transactional_id, MAX_ID_CHARS);
         match it.aborted {
             true => format!(
                 "aborted the transaction of {id}, which was open in {}; its producer must be \
                  initialized again",
-                places(&it.partitions)
+                format_partitions(&it.partitions)
             ),
             false => format!("{id} has no open transaction"),
         }
@@ -174,7 +177,7 @@ async fn find(client: &Client, id: &str) -> Result<TransactionInfo, Failure> {
     described.map_err(|error| match error.code() {
         ErrorCode::TransactionalIdNotFound => Failure::not_found(format!(
             "there is no transactional id '{}'; `millctl transactions list` shows the existing ids",
-            visible(id, SHOWN)
+            visible(id, MAX_ID_CHARS)
         )),
         _ => failure(&error),
     })
@@ -195,13 +198,14 @@ async fn run_hanging(
     output: &Output,
 ) -> Result<(), Failure> {
     if let Some(topic) = &topic {
-        let found = client.metadata(Some(&[topic])).await;
-        let found = found.map_err(|error| failure(&error))?;
-        if found.topics.is_empty() {
+        let metadata = client.metadata(Some(&[topic])).await;
+        let metadata = metadata.map_err(|error| failure(&error))?;
+        if metadata.topics.is_empty() {
             return Err(unknown_topic(topic));
         }
     }
-    let mut entries = retry_while_unreachable(client, async || held_back(client).await).await?;
+    let mut entries =
+        retry_while_unreachable(client, async || blocked_partitions(client).await).await?;
     entries.retain(|entry| topic.as_ref().is_none_or(|topic| *topic == entry.topic));
     entries.sort_by_key(|entry| entry.since_ms);
     // List transactions second: any transaction found above was already known to its coordinator.
@@ -212,36 +216,36 @@ async fn run_hanging(
             listed.map_err(|error| failure(&error))?
         }
     };
-    let held: Vec<BlockedPartition> = entries
+    let blocked: Vec<BlockedPartition> = entries
         .into_iter()
         .map(|entry| BlockedPartition {
-            transactional_id: holder(&listed, &entry),
+            transactional_id: blocking_transaction(&listed, &entry),
             entry,
         })
         .collect();
-    output.result(&held, |held| {
-        if held.is_empty() {
+    output.result(&blocked, |blocked| {
+        if blocked.is_empty() {
             return "no open transaction is blocking consumers".to_owned();
         }
-        format_held_back(held, now_ms())
+        format_blocked(blocked, now_ms())
     })
 }
 
 /// Queries every broker, because each knows only the partitions that it leads.
-async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
-    let found = client.metadata(Some(&[])).await;
-    let found = found.map_err(|error| failure(&error))?;
+async fn blocked_partitions(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
+    let metadata = client.metadata(Some(&[])).await;
+    let metadata = metadata.map_err(|error| failure(&error))?;
     let mut entries = Vec::new();
-    for broker in found.brokers.iter().filter(|broker| broker.serves) {
+    for broker in metadata.brokers.iter().filter(|broker| broker.serves) {
         let pending = client.observe_at(broker.id, "/held-back?format=json&limit=10000");
-        let late = |_| {
+        let timed_out = |_| {
             Err(ClientError::TimedOut {
                 what: "the request",
                 after: RESPONSE_TIMEOUT,
             })
         };
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, pending).await;
-        let response = response.unwrap_or_else(late).map_err(|error| {
+        let response = response.unwrap_or_else(timed_out).map_err(|error| {
             let Failure { exit, message } = failure(&error);
             let message = format!("broker {} returned an error: {message}", broker.id);
             Failure::new(exit, message)
@@ -257,17 +261,18 @@ async fn held_back(client: &Client) -> Result<Vec<HeldBackEntry>, Failure> {
 
 /// Returns the transactional id of the transaction that blocks a partition, if a coordinator knows
 /// it.
-fn holder(listed: &[TransactionInfo], entry: &HeldBackEntry) -> Option<String> {
-    let has =
-        |of: &TopicPartitions| of.topic == entry.topic && of.partitions.contains(&entry.partition);
+fn blocking_transaction(listed: &[TransactionInfo], entry: &HeldBackEntry) -> Option<String> {
+    let has_partition = |topic: &TopicPartitions| {
+        topic.topic == entry.topic && topic.partitions.contains(&entry.partition)
+    };
     let mut of_producer = listed
         .iter()
         .filter(|info| info.producer.id.0 == entry.producer_id);
-    let found = of_producer.find(|info| info.partitions.iter().any(has))?;
+    let found = of_producer.find(|info| info.partitions.iter().any(has_partition))?;
     Some(found.id.clone())
 }
 
-fn format_held_back(held: &[BlockedPartition], now: i64) -> String {
+fn format_blocked(blocked: &[BlockedPartition], now: i64) -> String {
     let heading = [
         "TOPIC",
         "PARTITION",
@@ -276,19 +281,19 @@ fn format_held_back(held: &[BlockedPartition], now: i64) -> String {
         "PRODUCER",
         "ID",
     ];
-    let rows = held.iter().map(|it| {
+    let rows = blocked.iter().map(|it| {
         let id = it.transactional_id.as_ref();
         vec![
             it.entry.topic.clone(),
             it.entry.partition.to_string(),
             it.entry.lag().to_string(),
-            age_of(now, it.entry.since_ms),
+            format_age(now, it.entry.since_ms),
             it.entry.producer_id.to_string(),
-            id.map_or_else(|| "unknown".to_owned(), |id| visible(id, SHOWN)),
+            id.map_or_else(|| "unknown".to_owned(), |id| visible(id, MAX_ID_CHARS)),
         ]
     });
     let mut text = headed(&heading, rows);
-    let lost = held.iter().filter(|it| it.transactional_id.is_none());
+    let lost = blocked.iter().filter(|it| it.transactional_id.is_none());
     for BlockedPartition { entry, .. } in lost {
         text += &format!(
             "\nno coordinator knows the transaction in {}-{}. If this persists, abort it \
@@ -301,10 +306,10 @@ fn format_held_back(held: &[BlockedPartition], now: i64) -> String {
 }
 
 impl TransactionRow {
-    fn of(info: TransactionInfo) -> Self {
-        let partitions = info.partitions.into_iter().map(|of| Partitions {
-            topic: of.topic,
-            partitions: of.partitions,
+    fn from_info(info: TransactionInfo) -> Self {
+        let partitions = info.partitions.into_iter().map(|topic| Partitions {
+            topic: topic.topic,
+            partitions: topic.partitions,
         });
         // A completed transaction still reports its start time.
         let is_open = matches!(
@@ -323,23 +328,23 @@ impl TransactionRow {
     }
 }
 
-fn utc_of(ms: i64) -> String {
+fn format_utc(ms: i64) -> String {
     utc(u64::try_from(ms / 1000).unwrap_or(0))
 }
 
-fn age_of(now: i64, since: i64) -> String {
+fn format_age(now: i64, since: i64) -> String {
     age(now.saturating_sub(since) as f64 / 1000.0)
 }
 
 /// Formats partitions as `orders:0,3 events:1`.
-fn places(partitions: &[Partitions]) -> String {
-    let of_topic = |of: &Partitions| {
-        let numbers: Vec<_> = of.partitions.iter().map(ToString::to_string).collect();
-        format!("{}:{}", of.topic, numbers.join(","))
+fn format_partitions(partitions: &[Partitions]) -> String {
+    let of_topic = |topic: &Partitions| {
+        let numbers: Vec<_> = topic.partitions.iter().map(ToString::to_string).collect();
+        format!("{}:{}", topic.topic, numbers.join(","))
     };
     match partitions {
         [] => "-".to_owned(),
-        some => some.iter().map(of_topic).collect::<Vec<_>>().join(" "),
+        topics => topics.iter().map(of_topic).collect::<Vec<_>>().join(" "),
     }
 }
 
@@ -373,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_unknown_to_coordinators_is_reported_with_a_remedy() {
+    fn a_transaction_unknown_to_coordinators_is_reported_with_a_fix() {
         let entry = |partition| HeldBackEntry {
             topic: "t".into(),
             partition,
@@ -384,13 +389,13 @@ mod tests {
             ..HeldBackEntry::default()
         };
         let listed = [info("other", 8, 1), info("id", 7, 0)];
-        let held = [0, 1].map(|partition| BlockedPartition {
-            transactional_id: holder(&listed, &entry(partition)),
+        let blocked = [0, 1].map(|partition| BlockedPartition {
+            transactional_id: blocking_transaction(&listed, &entry(partition)),
             entry: entry(partition),
         });
-        assert_eq!(held[0].transactional_id.as_deref(), Some("id"));
-        assert_eq!(held[1].transactional_id, None);
-        let message = format_held_back(&held, 65_000);
+        assert_eq!(blocked[0].transactional_id.as_deref(), Some("id"));
+        assert_eq!(blocked[1].transactional_id, None);
+        let message = format_blocked(&blocked, 65_000);
         assert!(message.contains("1m05s"), "{message}");
         assert_eq!(message.matches("--start-offset 5").count(), 1, "{message}");
     }
@@ -398,8 +403,11 @@ mod tests {
     #[test]
     fn an_ended_transaction_is_not_open() {
         let mut info = info("id", 7, 0);
-        assert_eq!(TransactionRow::of(info.clone()).started_ms, Some(1_000));
+        assert_eq!(
+            TransactionRow::from_info(info.clone()).started_ms,
+            Some(1_000)
+        );
         info.state = "CompleteCommit".into();
-        assert_eq!(TransactionRow::of(info).started_ms, None);
+        assert_eq!(TransactionRow::from_info(info).started_ms, None);
     }
 }

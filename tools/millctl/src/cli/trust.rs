@@ -32,19 +32,19 @@ pub(super) async fn run(command: &TrustCommand, output: &Output) -> Result<(), F
     }
 }
 
-fn list(known: &KnownBrokers, output: &Output) -> Result<(), Failure> {
+fn list(known_brokers: &KnownBrokers, output: &Output) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Row {
         broker: String,
         sha256: String,
     }
 
-    let known = known.list().map_err(|error| failure(&error))?;
-    let rows: Vec<Row> = known
+    let known_brokers = known_brokers.list().map_err(|error| failure(&error))?;
+    let rows: Vec<Row> = known_brokers
         .into_iter()
-        .map(|known| Row {
-            broker: known.broker,
-            sha256: hex(&known.fingerprint),
+        .map(|known_brokers| Row {
+            broker: known_brokers.broker,
+            sha256: hex(&known_brokers.fingerprint),
         })
         .collect();
     output.result(&rows, |rows| {
@@ -68,14 +68,16 @@ async fn forget(file: PathBuf, addresses: &[String], output: &Output) -> Result<
 
     // Match each address both as typed, in case the host no longer resolves, and as the client
     // stored it.
-    let mut named = addresses.to_vec();
+    let mut targets = addresses.to_vec();
     for address in addresses {
-        if let Ok(found) = broker_addresses(address).await {
-            named.extend(found.iter().map(ToString::to_string));
+        if let Ok(resolved) = broker_addresses(address).await {
+            targets.extend(resolved.iter().map(ToString::to_string));
         }
     }
-    let known = KnownBrokers::in_file(&file);
-    let forgotten = known.forget(&named).map_err(|error| failure(&error))?;
+    let known_brokers = KnownBrokers::in_file(&file);
+    let forgotten = known_brokers
+        .forget(&targets)
+        .map_err(|error| failure(&error))?;
     if forgotten == 0 {
         return Err(Failure::not_found(format!(
             "no certificate of {} is saved in {}; `millctl trust list` shows the saved certificates",

@@ -28,7 +28,7 @@ use super::output::{Output, note, table};
 const PASSWORD_LEN: usize = 20;
 
 /// The alphabet of generated passwords: five bits per character, with no look-alikes.
-const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
 /// The lock file that a running broker holds in its data directory.
 const LOCK: &str = "lock";
@@ -102,9 +102,9 @@ pub(super) async fn run(
             admin,
             password,
         } => {
-            let new = NewPassword::of(&name, &password)?;
+            let new = NewPassword::new(&name, &password)?;
             let is_first = client.users().await.is_ok_and(|users| users.is_empty());
-            let created = client.create_user(&name, new.stored()?, admin).await;
+            let created = client.create_user(&name, new.verifiers()?, admin).await;
             new.output_password(created, output)?;
             print_consequences(client, &name, is_first).await;
             Ok(())
@@ -112,8 +112,8 @@ pub(super) async fn run(
         UserCommand::List => list(client, output).await,
         UserCommand::Delete { name } => delete(client, &name, output).await,
         UserCommand::Password { name, password } => {
-            let new = NewPassword::of(&name, &password)?;
-            let changed = client.change_password(&name, new.stored()?).await;
+            let new = NewPassword::new(&name, &password)?;
+            let changed = client.change_password(&name, new.verifiers()?).await;
             new.output_password(changed, output)
         }
         UserCommand::Reset { .. } => unreachable!("needs no broker"),
@@ -131,10 +131,10 @@ async fn print_consequences(client: &Client, name: &str, is_first: bool) {
     };
     // The note is optional; the user has been created even if this request fails.
     match client.explain_access(request).await {
-        Ok(explained) if !explained.rules_hold => {
+        Ok(decision) if !decision.rules_hold => {
             note("ACLs are not enforced on this broker, so every admitted client has full access");
         }
-        Ok(explained) if is_first && explained.is_allowed => note(
+        Ok(decision) if is_first && decision.is_allowed => note(
             "created the cluster's first user, with full access; clients must now authenticate, \
              unless security = optional",
         ),
@@ -151,7 +151,7 @@ async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
     }
 
     let users = client.users().await.map_err(|error| failure(&error))?;
-    let mechanism = |number: i8| match ScramMechanism::from_number(number) {
+    let mechanism = |number: i8| match ScramMechanism::from_code(number) {
         Some(ScramMechanism::Sha256) => "SCRAM-SHA-256",
         Some(ScramMechanism::Sha512) => "SCRAM-SHA-512",
         None => "another",
@@ -192,7 +192,7 @@ async fn delete(client: &Client, name: &str, output: &Output) -> Result<(), Fail
         ..RuleFilter::default()
     });
     if rules.await.is_ok_and(|rules| !rules.is_empty()) {
-        let name = super::acl::word(name);
+        let name = super::acl::shell_quote(name);
         note(&format!(
             "the ACLs of this user remain; remove them with `millctl acl remove {name} --all`"
         ));
@@ -215,10 +215,10 @@ pub(super) fn reset(
         );
         return Err(Failure::usage(text));
     }
-    let new = NewPassword::of(name, options)?;
+    let new = NewPassword::new(name, options)?;
     let file = data_dir.join(RESET_FILE);
-    let left = leave(&file, data_dir, &new.line());
-    left.map_err(|error| {
+    let written = write_private(&file, data_dir, &new.line());
+    written.map_err(|error| {
         let text = format!("cannot write {}: {error}", file.display());
         Failure::new(Exit::Other, text)
     })?;
@@ -253,7 +253,7 @@ fn lock(data_dir: &Path) -> Result<File, Failure> {
 }
 
 /// Writes a file that only the directory's owner can read.
-fn leave(file: &Path, data_dir: &Path, line: &Secret) -> io::Result<()> {
+fn write_private(file: &Path, data_dir: &Path, line: &Secret) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -276,13 +276,13 @@ fn private_file(file: &Path) -> io::Result<File> {
 struct NewPassword<'a> {
     name: &'a str,
     password: Secret,
-    is_drawn: bool,
+    is_generated: bool,
     /// Created before the user, so that a failure to create the file cannot lose the password.
     file: Option<(&'a Path, File)>,
 }
 
 impl<'a> NewPassword<'a> {
-    fn of(name: &'a str, options: &'a PasswordOptions) -> Result<Self, Failure> {
+    fn new(name: &'a str, options: &'a PasswordOptions) -> Result<Self, Failure> {
         if name.contains([':', '\n']) {
             let text = "a user name must not contain a colon or a line break, because credential files \
                  and HTTP use name:password";
@@ -290,7 +290,7 @@ impl<'a> NewPassword<'a> {
         }
         let password = match &options.password_file {
             Some(file) => read_password(file)?,
-            None => draw_password().map_err(|error| no_random_bytes(&error))?,
+            None => generate_password().map_err(|error| no_random_bytes(&error))?,
         };
         let file = options.save.as_deref().map(|path| {
             let file = private_file(path).map_err(|error| {
@@ -302,20 +302,20 @@ impl<'a> NewPassword<'a> {
         Ok(Self {
             name,
             password,
-            is_drawn: options.password_file.is_none(),
+            is_generated: options.password_file.is_none(),
             file: file.transpose()?,
         })
     }
 
     /// Returns the verifiers to send to the cluster.
-    fn stored(&self) -> Result<Vec<StoredPassword>, Failure> {
+    fn verifiers(&self) -> Result<Vec<StoredPassword>, Failure> {
         let salts = [(); 2].map(|()| random::<SALT_LEN>());
-        let [Ok(one), Ok(other)] = salts else {
+        let [Ok(first), Ok(other)] = salts else {
             return Err(no_random_bytes(&io::ErrorKind::Other.into()));
         };
         let rounds =
             NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default iteration count is not zero");
-        let changes = for_every_mechanism(&self.password, [one, other], rounds);
+        let changes = for_every_mechanism(&self.password, [first, other], rounds);
         Ok(passwords_to_wire(changes))
     }
 
@@ -339,7 +339,7 @@ impl<'a> NewPassword<'a> {
         }
 
         let line = self.line();
-        let is_printed = self.is_drawn && self.file.is_none();
+        let is_printed = self.is_generated && self.file.is_none();
         if let Some((path, mut file)) = self.file {
             if let Err(error) = done {
                 // Remove the empty file.
@@ -394,7 +394,7 @@ fn read_password(file: &Path) -> Result<Secret, Failure> {
     }
 }
 
-fn draw_password() -> io::Result<Secret> {
+fn generate_password() -> io::Result<Secret> {
     let drawn = random::<PASSWORD_LEN>()?;
     let bits = drawn
         .iter()
@@ -404,7 +404,7 @@ fn draw_password() -> io::Result<Secret> {
         let number = bits
             .iter()
             .fold(0, |number, bit| number << 1 | usize::from(*bit));
-        LETTERS[number]
+        ALPHABET[number]
     };
     Ok(Secret::new(bits.chunks(5).map(letter).collect()))
 }
@@ -428,9 +428,14 @@ mod tests {
 
     #[test]
     fn generated_passwords_are_unique_and_have_160_bits() {
-        let [one, other] = [(); 2].map(|()| draw_password().unwrap());
-        assert_eq!(one.expose().len(), 32);
-        assert!(one.expose().iter().all(|letter| LETTERS.contains(letter)));
-        assert_ne!(one, other);
+        let [first, other] = [(); 2].map(|()| generate_password().unwrap());
+        assert_eq!(first.expose().len(), 32);
+        assert!(
+            first
+                .expose()
+                .iter()
+                .all(|letter| ALPHABET.contains(letter))
+        );
+        assert_ne!(first, other);
     }
 }

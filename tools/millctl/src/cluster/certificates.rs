@@ -25,14 +25,14 @@ use rcgen::{
 };
 
 const CLUSTER_ID: &str = "cluster-id";
-const AUTHORITY: &str = "ca.pem";
+const CA_CERTIFICATE: &str = "ca.pem";
 const CA_KEY: &str = "ca-key.pem";
 const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";
 
 /// File mode of keys, which only the owner may read.
-const SECRET: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
+const SECRET_MODE: u32 = 0o600;
+const PUBLIC_MODE: u32 = 0o644;
 
 /// Names added to every broker's certificate for connections from the same machine.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -42,7 +42,7 @@ const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const CA_DAYS: u64 = 20 * 365;
 
 /// Time by which certificates are backdated to allow for clock skew.
-const SLACK: Duration = Duration::from_secs(24 * 3600);
+const CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// An error from creating certificates.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub enum CertificateError {
     /// A file already exists and would have to be overwritten.
     Exists(PathBuf),
     /// The existing files are invalid or do not match the request.
-    Unfit(String),
+    Invalid(String),
     /// Generating the certificate failed.
     Generate(rcgen::Error),
 }
@@ -72,7 +72,7 @@ impl std::fmt::Display for CertificateError {
                  the same key",
                 path.display()
             ),
-            Self::Unfit(what) => f.write_str(what),
+            Self::Invalid(message) => f.write_str(message),
             Self::Generate(error) => write!(f, "cannot create a certificate: {error}"),
         }
     }
@@ -130,7 +130,7 @@ impl CertificateAuthority {
     pub fn open(dir: &Path, cluster: Option<ClusterId>) -> Result<Self, CertificateError> {
         match Self::exists(dir) {
             true => Self::load(dir, cluster),
-            false => Self::create(dir, cluster.unwrap_or_else(draw_cluster)),
+            false => Self::create(dir, cluster.unwrap_or_else(generate_cluster_id)),
         }
     }
 
@@ -143,7 +143,7 @@ impl CertificateAuthority {
     /// Returns the path of the CA certificate, which brokers need.
     #[must_use]
     pub fn file(&self) -> PathBuf {
-        self.dir.join(AUTHORITY)
+        self.dir.join(CA_CERTIFICATE)
     }
 
     /// Returns the path of the CA key.
@@ -161,13 +161,13 @@ impl CertificateAuthority {
         broker: BrokerId,
         terms: &CertificateSpec,
     ) -> Result<BrokerCertificate, CertificateError> {
-        self.expect_none([broker])?;
+        self.ensure_not_issued([broker])?;
         let files = self.files(broker);
         let pair = KeyPair::generate()?;
         let (certificate, until) = self.sign(files.name, &pair, terms)?;
         create_private_dir(files.key.parent().unwrap_or(&self.dir))?;
-        write_new(&files.key, &pair.serialize_pem(), SECRET)?;
-        write_new(&files.certificate, &certificate.pem(), PUBLIC)?;
+        write_new(&files.key, &pair.serialize_pem(), SECRET_MODE)?;
+        write_new(&files.certificate, &certificate.pem(), PUBLIC_MODE)?;
         Ok(BrokerCertificate { until, ..files })
     }
 
@@ -182,7 +182,7 @@ impl CertificateAuthority {
     ) -> Result<BrokerCertificate, CertificateError> {
         let files = self.files(broker);
         if !files.key.exists() {
-            return Err(CertificateError::Unfit(format!(
+            return Err(CertificateError::Invalid(format!(
                 "broker {broker} has no key to renew a certificate for ({} does not exist); \
                  create both without --renew: --nodes {broker}",
                 files.key.display()
@@ -191,8 +191,8 @@ impl CertificateAuthority {
         let pair = read_key(&files.key)?;
         let (certificate, until) = self.sign(files.name, &pair, terms)?;
         let new = files.certificate.with_extension("pem.new");
-        remove_left_over(&new)?;
-        write_new(&new, &certificate.pem(), PUBLIC)?;
+        remove_leftover(&new)?;
+        write_new(&new, &certificate.pem(), PUBLIC_MODE)?;
         fs::rename(&new, &files.certificate).map_err(io_error(&files.certificate))?;
         Ok(BrokerCertificate { until, ..files })
     }
@@ -201,7 +201,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// [`CertificateError::Exists`] with the first existing file.
-    pub fn expect_none(
+    pub fn ensure_not_issued(
         &self,
         brokers: impl IntoIterator<Item = BrokerId>,
     ) -> Result<(), CertificateError> {
@@ -231,9 +231,9 @@ impl CertificateAuthority {
     }
 
     fn create(dir: &Path, cluster: ClusterId) -> Result<Self, CertificateError> {
-        let certificate = dir.join(AUTHORITY);
+        let certificate = dir.join(CA_CERTIFICATE);
         if certificate.exists() {
-            return Err(CertificateError::Unfit(format!(
+            return Err(CertificateError::Invalid(format!(
                 "{} exists without its key {CA_KEY}: restore the key, or use another --dir",
                 certificate.display()
             )));
@@ -242,11 +242,11 @@ impl CertificateAuthority {
         let pair = KeyPair::generate()?;
         let created = ca_params(cluster).self_signed(&pair)?;
         let id = dir.join(CLUSTER_ID);
-        remove_left_over(&id)?;
-        write_new(&id, &format!("{cluster}\n"), PUBLIC)?;
-        write_new(&certificate, &created.pem(), PUBLIC)?;
+        remove_leftover(&id)?;
+        write_new(&id, &format!("{cluster}\n"), PUBLIC_MODE)?;
+        write_new(&certificate, &created.pem(), PUBLIC_MODE)?;
         // Write the key last, because its presence marks the CA as complete.
-        write_new(&dir.join(CA_KEY), &pair.serialize_pem(), SECRET)?;
+        write_new(&dir.join(CA_KEY), &pair.serialize_pem(), SECRET_MODE)?;
         Ok(Self {
             dir: dir.to_owned(),
             cluster,
@@ -260,9 +260,9 @@ impl CertificateAuthority {
         let cluster: ClusterId = text
             .trim()
             .parse()
-            .map_err(|error| CertificateError::Unfit(format!("{}: {error}", id.display())))?;
+            .map_err(|error| CertificateError::Invalid(format!("{}: {error}", id.display())))?;
         if let Some(expected) = expected.filter(|expected| *expected != cluster) {
-            return Err(CertificateError::Unfit(format!(
+            return Err(CertificateError::Invalid(format!(
                 "{} has the certificates of cluster {cluster}, not of {expected}; use another --dir",
                 dir.display()
             )));
@@ -295,7 +295,7 @@ impl CertificateAuthority {
             .any(|host| host.parse::<PeerName>().is_ok())
         {
             let message = "a host name must not have the form of a broker identity".to_owned();
-            return Err(CertificateError::Unfit(message));
+            return Err(CertificateError::Invalid(message));
         }
         let mut params = CertificateParams::new(names)?;
         let subject = format!("Millrace broker {}", name.broker);
@@ -326,7 +326,7 @@ fn ca_params(cluster: ClusterId) -> CertificateParams {
 /// validity.
 fn set_validity(params: &mut CertificateParams, days: u64) -> (i32, u8, u8) {
     let now = SystemTime::now();
-    params.not_before = now.checked_sub(SLACK).unwrap_or(now).into();
+    params.not_before = now.checked_sub(CLOCK_SKEW).unwrap_or(now).into();
     params.not_after = (now + Duration::from_secs(days * 24 * 3600)).into();
     let until = params.not_after;
     // Keep the top bit clear, because a serial number must be positive.
@@ -336,7 +336,7 @@ fn set_validity(params: &mut CertificateParams, days: u64) -> (i32, u8, u8) {
 }
 
 /// Generates a cluster ID.
-fn draw_cluster() -> ClusterId {
+fn generate_cluster_id() -> ClusterId {
     ClusterId(fastrand::u128(..).to_be_bytes())
 }
 
@@ -366,7 +366,7 @@ fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError>
     written.map_err(io_error(path))
 }
 
-fn remove_left_over(path: &Path) -> Result<(), CertificateError> {
+fn remove_leftover(path: &Path) -> Result<(), CertificateError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(path)(error)),
         _ => Ok(()),
@@ -377,7 +377,7 @@ fn read_key(path: &Path) -> Result<KeyPair, CertificateError> {
     let text = fs::read_to_string(path).map_err(io_error(path))?;
     KeyPair::from_pem(&text).map_err(|error| {
         let path = path.display();
-        CertificateError::Unfit(match text.contains("ENCRYPTED") {
+        CertificateError::Invalid(match text.contains("ENCRYPTED") {
             true => format!(
                 "{path} is encrypted, which is not supported; decrypt it with `openssl pkey -in \
                  {path} -out KEY`"
@@ -393,9 +393,9 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt as _;
 
-    const ONE: BrokerId = BrokerId(1);
+    const BROKER: BrokerId = BrokerId(1);
 
-    fn terms() -> CertificateSpec {
+    fn spec() -> CertificateSpec {
         CertificateSpec {
             hosts: vec![
                 "broker-1.example.com".into(),
@@ -416,39 +416,39 @@ mod tests {
         let dir = dir.path().join("certs");
         let cluster = ClusterId([0xc1; 16]);
         let ca = CertificateAuthority::open(&dir, Some(cluster)).unwrap();
-        let broker = ca.issue(ONE, &terms()).unwrap();
+        let broker = ca.issue(BROKER, &spec()).unwrap();
         assert_eq!((mode(&ca.key_file()), mode(&broker.key)), (0o600, 0o600));
         assert_eq!(mode(&broker.certificate), 0o644);
         let key = fs::read_to_string(&broker.key).unwrap();
 
-        let again = CertificateAuthority::open(&dir, None).unwrap();
-        assert_eq!(again.cluster(), cluster);
-        let rejected = again.issue(ONE, &terms()).unwrap_err();
+        let reopened = CertificateAuthority::open(&dir, None).unwrap();
+        assert_eq!(reopened.cluster(), cluster);
+        let rejected = reopened.issue(BROKER, &spec()).unwrap_err();
         assert!(
             matches!(&rejected, CertificateError::Exists(path) if *path == broker.key),
             "{rejected}"
         );
         assert!(
-            again.issue(BrokerId(4), &terms()).is_ok(),
+            reopened.issue(BrokerId(4), &spec()).is_ok(),
             "a broker is added later"
         );
         let other = CertificateAuthority::open(&dir, Some(ClusterId([2; 16])));
-        assert!(matches!(other, Err(CertificateError::Unfit(_))));
+        assert!(matches!(other, Err(CertificateError::Invalid(_))));
 
         let before = fs::read_to_string(&broker.certificate).unwrap();
-        again.renew(ONE, &terms()).unwrap();
+        reopened.renew(BROKER, &spec()).unwrap();
         assert_ne!(fs::read_to_string(&broker.certificate).unwrap(), before);
         assert_eq!(
             fs::read_to_string(&broker.key).unwrap(),
             key,
             "the key stays"
         );
-        let error = again.renew(BrokerId(9), &terms()).unwrap_err();
+        let error = reopened.renew(BrokerId(9), &spec()).unwrap_err();
         assert!(error.to_string().contains("--nodes 9"), "{error}");
         let encrypted =
             "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
         fs::write(&broker.key, encrypted).unwrap();
-        let error = again.renew(ONE, &terms()).unwrap_err();
+        let error = reopened.renew(BROKER, &spec()).unwrap_err();
         assert!(error.to_string().contains("is encrypted"), "{error}");
     }
 
@@ -475,6 +475,6 @@ mod tests {
             hosts: vec![name.to_string()],
             days: 1,
         };
-        assert!(ca.issue(ONE, &terms).is_err());
+        assert!(ca.issue(BROKER, &terms).is_err());
     }
 }

@@ -52,7 +52,7 @@ pub enum Ports {
     /// Any free ports, so that several clusters can share a machine.
     Free,
     /// The default ports for the first broker, and free ones for the others.
-    Usual,
+    Standard,
 }
 
 /// A broker's ports on 127.0.0.1.
@@ -98,11 +98,11 @@ impl LocalCluster {
             return Self::create(dir, nodes.unwrap_or(DEFAULT_NODES).get(), racks, ports);
         }
         let cluster = Self::open(&dir)?;
-        let there = cluster.nodes().len();
-        match nodes.filter(|nodes| nodes.get() as usize != there) {
+        let existing = cluster.nodes().len();
+        match nodes.filter(|nodes| nodes.get() as usize != existing) {
             None => Ok(cluster),
             Some(_) => Err(io::Error::other(format!(
-                "{} has a cluster of {there} brokers; use another --dir, or omit --nodes",
+                "{} has a cluster of {existing} brokers; use another --dir, or omit --nodes",
                 dir.display()
             ))),
         }
@@ -115,7 +115,7 @@ impl LocalCluster {
     pub fn open(dir: &Path) -> io::Result<Self> {
         let dir = std::path::absolute(dir)?;
         let path = dir.join(STATE);
-        let text = fs::read(&path).map_err(|error| explained(&path, error))?;
+        let text = fs::read(&path).map_err(|error| with_path(&path, error))?;
         let state = serde_json::from_slice(&text)
             .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
         Ok(Self { dir, state })
@@ -161,7 +161,7 @@ impl LocalCluster {
             let path = cluster.config_file(node.id);
             fs::create_dir_all(cluster.node_dir(node.id))?;
             let text = cluster.settings(node, rack, &ca, &files);
-            fs::write(&path, text).map_err(|error| explained(&path, error))?;
+            fs::write(&path, text).map_err(|error| with_path(&path, error))?;
         }
         // Write the state atomically and last, so that an interrupted creation starts over.
         let (new, path) = (
@@ -169,8 +169,8 @@ impl LocalCluster {
             cluster.dir.join(STATE),
         );
         let text = serde_json::to_string_pretty(&cluster.state)?;
-        fs::write(&new, text).map_err(|error| explained(&new, error))?;
-        fs::rename(&new, &path).map_err(|error| explained(&path, error))?;
+        fs::write(&new, text).map_err(|error| with_path(&new, error))?;
+        fs::rename(&new, &path).map_err(|error| with_path(&path, error))?;
         Ok(cluster)
     }
 
@@ -245,12 +245,12 @@ enum ReservedPort {
 }
 
 fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
-    let mut held = Vec::new();
+    let mut reserved = Vec::new();
     let mut port = |bind: fn(SocketAddr) -> io::Result<ReservedPort>| {
         for _ in 0..PORT_ATTEMPTS {
             let port = fastrand::u16(PORTS);
             if let Ok(socket) = bind(local(port)) {
-                held.push(socket);
+                reserved.push(socket);
                 return Ok(port);
             }
         }
@@ -259,12 +259,12 @@ fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
     let tcp = |addr| TcpListener::bind(addr).map(ReservedPort::Tcp);
     let udp = |addr| UdpSocket::bind(addr).map(ReservedPort::Udp);
     let mut nodes = Vec::new();
-    if ports == Ports::Usual {
+    if ports == Ports::Standard {
         let (quic, kafka, http) = DEFAULT_PORTS;
-        for held in [udp(local(quic)), tcp(local(kafka)), tcp(local(http))] {
-            let taken =
+        for reserved in [udp(local(quic)), tcp(local(kafka)), tcp(local(http))] {
+            let in_use_error =
                 |error| io::Error::other(format!("one of the default ports is in use: {error}"));
-            held.map_err(taken)?;
+            reserved.map_err(in_use_error)?;
         }
         let id = 1;
         nodes.push(Node {
@@ -285,7 +285,7 @@ fn choose_ports(count: u32, ports: Ports) -> io::Result<Vec<Node>> {
     Ok(nodes)
 }
 
-fn explained(path: &Path, error: io::Error) -> io::Error {
+fn with_path(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -309,8 +309,11 @@ mod tests {
         assert!(settings.contains("broker.rack = \"b\"\n"), "{settings}");
         let third = fs::read_to_string(created.config_file(3)).unwrap();
         assert!(third.contains("broker.rack = \"a\"\n"), "{third}");
-        let again = LocalCluster::open_or_create(&dir, None, &[], Ports::Free).unwrap();
-        assert_eq!((again.id(), again.nodes()), (created.id(), created.nodes()));
+        let reopened = LocalCluster::open_or_create(&dir, None, &[], Ports::Free).unwrap();
+        assert_eq!(
+            (reopened.id(), reopened.nodes()),
+            (created.id(), created.nodes())
+        );
         let other =
             LocalCluster::open_or_create(&dir, NonZeroU32::new(5), &[], Ports::Free).unwrap_err();
         assert!(other.to_string().contains("3 brokers"), "{other}");
@@ -322,10 +325,10 @@ mod tests {
         let one = NonZeroU32::new(1);
         let created = LocalCluster::open_or_create(dir.path(), one, &[], Ports::Free).unwrap();
         fs::remove_file(dir.path().join(STATE)).unwrap();
-        let again =
+        let reopened =
             LocalCluster::open_or_create(dir.path(), NonZeroU32::new(2), &[], Ports::Free).unwrap();
-        assert_eq!(again.id(), created.id());
-        assert_eq!(again.nodes().len(), 2);
+        assert_eq!(reopened.id(), created.id());
+        assert_eq!(reopened.nodes().len(), 2);
     }
 
     #[test]

@@ -47,7 +47,7 @@ struct NodeFiles {
 }
 
 impl NodeFiles {
-    fn of(cluster: &LocalCluster, id: u32) -> Self {
+    fn new(cluster: &LocalCluster, id: u32) -> Self {
         let dir = cluster.node_dir(id);
         Self {
             config: cluster.config_file(id),
@@ -69,7 +69,7 @@ impl NodeProcess {
                 node.id
             )));
         }
-        let files = NodeFiles::of(cluster, node.id);
+        let files = NodeFiles::new(cluster, node.id);
         let log: File = OpenOptions::new()
             .create(true)
             .append(true)
@@ -83,13 +83,13 @@ impl NodeProcess {
             .stdout(Stdio::piped())
             .stderr(log)
             .process_group(0);
-        let ours = |name: &OsString| {
+        let is_broker_variable = |name: &OsString| {
             let name = name.to_string_lossy();
             ENVIRONMENT_PREFIXES
                 .iter()
                 .any(|prefix| name.starts_with(prefix))
         };
-        for (name, _) in std::env::vars_os().filter(|(name, _)| ours(name)) {
+        for (name, _) in std::env::vars_os().filter(|(name, _)| is_broker_variable(name)) {
             command.env_remove(name);
         }
         let mut child = command.spawn().map_err(|error| {
@@ -117,9 +117,9 @@ impl NodeProcess {
             .ok_or_else(|| io::Error::other("`ready` was called twice"))?;
         match tokio::time::timeout(READY_TIMEOUT, ready).await {
             Ok(Ok(Ok(ready))) => Ok(ready),
-            Ok(Ok(Err(error))) => Err(self.explained(&error.to_string())),
-            Ok(Err(_)) => Err(self.explained("its output was closed")),
-            Err(_) => Err(self.explained("it was not ready in time")),
+            Ok(Ok(Err(error))) => Err(self.error_with_log(&error.to_string())),
+            Ok(Err(_)) => Err(self.error_with_log("its output was closed")),
+            Err(_) => Err(self.error_with_log("it was not ready in time")),
         }
     }
 
@@ -162,9 +162,11 @@ impl NodeProcess {
         loop {
             match self.ended()? {
                 Some(status) if status.success() => return Ok(()),
-                Some(status) => return Err(self.explained(&format!("it exited with {status}"))),
+                Some(status) => {
+                    return Err(self.error_with_log(&format!("it exited with {status}")));
+                }
                 None if Instant::now() < deadline => tokio::time::sleep(POLL).await,
-                None => return Err(self.explained("it did not stop in time")),
+                None => return Err(self.error_with_log("it did not stop in time")),
             }
         }
     }
@@ -177,10 +179,10 @@ impl NodeProcess {
         let _ = fs::remove_file(&self.files.pid);
     }
 
-    fn explained(&self, what: &str) -> io::Error {
+    fn error_with_log(&self, message: &str) -> io::Error {
         let (id, tail) = (self.id, log_tail(&self.files.log));
         io::Error::other(format!(
-            "broker {id} failed: {what}; the end of {}:\n{tail}",
+            "broker {id} failed: {message}; the end of {}:\n{tail}",
             self.files.log.display()
         ))
     }
@@ -190,13 +192,13 @@ impl NodeProcess {
 /// the broker's configuration file.
 #[must_use]
 pub fn running(cluster: &LocalCluster, id: u32) -> Option<u32> {
-    let files = NodeFiles::of(cluster, id);
+    let files = NodeFiles::new(cluster, id);
     let pid: u32 = fs::read_to_string(&files.pid).ok()?.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let config = files.config.as_os_str().as_encoded_bytes();
     command
         .split(|byte| *byte == 0)
-        .any(|word| word == config)
+        .any(|argument| argument == config)
         .then_some(pid)
 }
 
@@ -204,7 +206,7 @@ pub fn running(cluster: &LocalCluster, id: u32) -> Option<u32> {
 ///
 /// # Errors
 /// The broker does not exit in time.
-pub async fn gone(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
+pub async fn wait_for_exit(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
     let deadline = Instant::now() + STOP_TIMEOUT;
     while running(cluster, id) == Some(pid) {
         if Instant::now() >= deadline {
@@ -214,7 +216,7 @@ pub async fn gone(cluster: &LocalCluster, id: u32, pid: u32) -> io::Result<()> {
         }
         tokio::time::sleep(POLL).await;
     }
-    let _ = fs::remove_file(NodeFiles::of(cluster, id).pid);
+    let _ = fs::remove_file(NodeFiles::new(cluster, id).pid);
     Ok(())
 }
 
@@ -241,10 +243,10 @@ pub fn find_installed() -> io::Result<PathBuf> {
     if let Some(named) = std::env::var_os(BIN_VARIABLE) {
         return Ok(named.into());
     }
-    let beside = std::env::current_exe()?.with_file_name("millrace");
+    let sibling = std::env::current_exe()?.with_file_name("millrace");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let in_path = std::env::split_paths(&path).map(|dir| dir.join("millrace"));
-    let mut candidates = std::iter::once(beside).chain(in_path);
+    let mut candidates = std::iter::once(sibling).chain(in_path);
     candidates
         .find(|candidate| candidate.is_file())
         .ok_or_else(|| {

@@ -103,8 +103,8 @@ fn the_last_line_needs_no_newline_and_every_compression_works() {
             b"one\n\nlast",
         );
     }
-    let all = broker.ok(&["consume", "t"], b"");
-    assert_eq!(text(all), "one\n\nlast\n".repeat(5));
+    let consumed = broker.ok(&["consume", "t"], b"");
+    assert_eq!(text(consumed), "one\n\nlast\n".repeat(5));
 }
 
 /// Bytes that Windows editors and shells add to text are stripped unless the user asks to keep
@@ -167,11 +167,13 @@ fn records_without_acks_are_still_sent() {
     }
     let thousand: String = (10..1010).map(|value| format!("{value}\n")).collect();
     broker.ok(&["produce", "t", "--acks", "0"], thousand.as_bytes());
-    let all = text(broker.ok(&["consume", "t"], b""));
+    let consumed = text(broker.ok(&["consume", "t"], b""));
     assert!(
-        all.lines().eq((0..1010).map(|value| value.to_string())),
+        consumed
+            .lines()
+            .eq((0..1010).map(|value| value.to_string())),
         "{}",
-        all.lines().count()
+        consumed.lines().count()
     );
 }
 
@@ -232,7 +234,7 @@ fn support_data_is_collected_in_one_archive() {
         "broker-0/broker.log",
     ] {
         assert!(
-            names.iter().any(|there| there == name),
+            names.iter().any(|entry| entry == name),
             "{name} in {report}"
         );
     }
@@ -421,22 +423,32 @@ fn a_line_that_is_too_long_is_reported_and_those_before_it_are_kept() {
 fn no_response_and_a_changed_certificate_are_connection_errors() {
     let mut broker = TestBroker::start();
     broker.ok(&["topic", "list"], b"");
-    let wrong = "00".repeat(32);
-    broker.fails(4, &["topic", "list", "--fingerprint", &wrong], b"");
+    let wrong_fingerprint = "00".repeat(32);
+    broker.fails(
+        4,
+        &["topic", "list", "--fingerprint", &wrong_fingerprint],
+        b"",
+    );
     let error = broker.fails(
         4,
-        &["topic", "list", "--fingerprint", &wrong, "--json"],
+        &[
+            "topic",
+            "list",
+            "--fingerprint",
+            &wrong_fingerprint,
+            "--json",
+        ],
         b"",
     );
     assert_eq!(json(error.as_bytes())["exit_code"], 4);
     let unused = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let several = format!(
+    let addresses = format!(
         "{},{}",
         unused.local_addr().unwrap(),
         broker.options().broker
     );
     drop(unused);
-    broker.ok(&["topic", "list", "--broker", &several], b"");
+    broker.ok(&["topic", "list", "--broker", &addresses], b"");
     broker.fails(2, &["topic", "list", "--broker", ""], b"");
     broker.stop();
     let error = broker.fails(4, &["topic", "list", "--timeout", "1"], b"");
@@ -496,9 +508,12 @@ fn latencies_are_shown_by_stage_by_batch_and_by_core() {
     let saved = saved.to_str().unwrap();
     broker.fails(2, &["hist", "--compare", saved], b"");
     broker.ok(&["hist", "--save", saved], b"");
-    let same = json(&broker.ok(&["hist", "--json", "--compare", saved, saved], b""));
-    assert_eq!(same["rows"][0]["name"], "socket");
-    assert_eq!(same["rows"][0]["before"], same["rows"][0]["after"]);
+    let comparison = json(&broker.ok(&["hist", "--json", "--compare", saved, saved], b""));
+    assert_eq!(comparison["rows"][0]["name"], "socket");
+    assert_eq!(
+        comparison["rows"][0]["before"],
+        comparison["rows"][0]["after"]
+    );
     let idle = json(&broker.ok(
         &["hist", "--json", "--record", "10ms", "--compare", saved],
         b"",
@@ -511,7 +526,7 @@ fn latencies_are_shown_by_stage_by_batch_and_by_core() {
 }
 
 #[test]
-fn interactive_lines_are_sent_as_they_come() {
+fn interactive_lines_are_sent_immediately() {
     let broker = TestBroker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     let mut producing = broker
@@ -572,9 +587,9 @@ fn the_files_of_a_stopped_broker_are_dumped_and_verified_and_damage_is_found() {
             .unwrap()
             .clone()
     };
-    let whole = of_log(&verified);
-    assert_eq!(whole["records"], 20_000);
-    assert!(whole["segments"].as_u64().unwrap() > 1, "{whole}");
+    let intact = of_log(&verified);
+    assert_eq!(intact["records"], 20_000);
+    assert!(intact["segments"].as_u64().unwrap() > 1, "{intact}");
     let partition = broker.data_dir().join("logs").join(&log);
     let partition_dir = partition.to_str().unwrap();
     let dumped = broker.ok(&["log", "dump", partition_dir, "--json", "--records"], b"");
@@ -584,7 +599,7 @@ fn the_files_of_a_stopped_broker_are_dumped_and_verified_and_damage_is_found() {
         .collect();
     let kind = |kind: &str| dumped.iter().filter(|line| line["kind"] == kind).count();
     assert_eq!(kind("record"), 20_000);
-    assert_eq!(kind("frame") as u64, whole["frames"].as_u64().unwrap());
+    assert_eq!(kind("frame") as u64, intact["frames"].as_u64().unwrap());
     assert!(text(broker.ok(&["log", "dump", partition_dir], b"")).contains("footer"));
 
     let segment = partition.join("00000000000000000000.log");

@@ -77,10 +77,10 @@ fn a_group_is_listed_described_and_resumed() {
         [Some(6), Some(1)]
     );
     assert_eq!(column(&described["offsets"], "lag"), [Some(3), Some(0)]);
-    let shown = text(broker.ok(&["group", "describe", "g"], b""));
+    let output = text(broker.ok(&["group", "describe", "g"], b""));
     assert!(
-        shown.contains("state     Empty") && shown.contains("HIGH WATERMARK"),
-        "{shown}"
+        output.contains("state     Empty") && output.contains("HIGH WATERMARK"),
+        "{output}"
     );
     let listed = json(&broker.ok(&["group", "list", "--state", "empty", "--json"], b""));
     assert_eq!(listed[0]["group"], "g");
@@ -88,9 +88,9 @@ fn a_group_is_listed_described_and_resumed() {
     assert_eq!(json(&stable), Value::Array(vec![]));
 
     // Exactly the requested records are committed.
-    let one = [&consume[..], &["--count", "1"]].concat();
-    assert_eq!(text(broker.ok(&one, b"")), "e\n");
-    assert_eq!(text(broker.ok(&one, b"")), "f\n");
+    let consume_one = [&consume[..], &["--count", "1"]].concat();
+    assert_eq!(text(broker.ok(&consume_one, b"")), "e\n");
+    assert_eq!(text(broker.ok(&consume_one, b"")), "f\n");
     assert_eq!(
         column(&describe(&broker, "g")["offsets"], "committed"),
         [Some(5), Some(1)]
@@ -126,26 +126,35 @@ fn offsets_are_reset_only_when_confirmed() {
         let command = ["group", "reset-offsets", "g", "--json"];
         column(&json(&broker.ok(&[&command, args].concat(), b"")), "new")
     };
-    let all = "--all-topics";
-    assert_eq!(reset(&[all, "--to-earliest"]), [Some(2), Some(0), Some(0)]);
+    let all_topics = "--all-topics";
+    assert_eq!(
+        reset(&[all_topics, "--to-earliest"]),
+        [Some(2), Some(0), Some(0)]
+    );
     assert_eq!(
         committed(),
         [Some(10), Some(4), Some(2)],
         "that was only to show"
     );
     assert_eq!(
-        reset(&[all, "--shift-by", "-3", "--execute"]),
+        reset(&[all_topics, "--shift-by", "-3", "--execute"]),
         [Some(7), Some(1), Some(0)]
     );
     assert_eq!(committed(), [Some(7), Some(1), Some(0)]);
-    let one = |to: &[&str]| reset(&[&["--topic", "t:0", "--execute"], to].concat());
-    assert_eq!(one(&["--to-offset", "5"]), [Some(5)]);
-    assert_eq!(one(&["--to-offset", "99"]), [Some(10)]);
-    assert_eq!(one(&["--to-offset", "0"]), [Some(2)]);
-    assert_eq!(one(&["--to-datetime", "1970-01-01T00:00:00Z"]), [Some(2)]);
-    assert_eq!(one(&["--to-datetime", "9999-01-01T00:00:00Z"]), [Some(10)]);
-    assert_eq!(one(&["--by-duration", "1d"]), [Some(2)]);
-    assert_eq!(one(&["--to-latest"]), [Some(10)]);
+    let reset_partition = |to: &[&str]| reset(&[&["--topic", "t:0", "--execute"], to].concat());
+    assert_eq!(reset_partition(&["--to-offset", "5"]), [Some(5)]);
+    assert_eq!(reset_partition(&["--to-offset", "99"]), [Some(10)]);
+    assert_eq!(reset_partition(&["--to-offset", "0"]), [Some(2)]);
+    assert_eq!(
+        reset_partition(&["--to-datetime", "1970-01-01T00:00:00Z"]),
+        [Some(2)]
+    );
+    assert_eq!(
+        reset_partition(&["--to-datetime", "9999-01-01T00:00:00Z"]),
+        [Some(10)]
+    );
+    assert_eq!(reset_partition(&["--by-duration", "1d"]), [Some(2)]);
+    assert_eq!(reset_partition(&["--to-latest"]), [Some(10)]);
     assert_eq!(committed(), [Some(10), Some(1), Some(0)]);
     assert_eq!(
         text(broker.ok(&["consume", "u", "--group", "g"], b"")),
@@ -193,7 +202,7 @@ fn offsets_are_reset_only_when_confirmed() {
     );
     broker.fails(
         3,
-        &["group", "reset-offsets", "no", all, "--to-latest"],
+        &["group", "reset-offsets", "no", all_topics, "--to-latest"],
         b"",
     );
     broker.fails(
@@ -230,9 +239,9 @@ fn offsets_are_reset_only_when_confirmed() {
 }
 
 /// A running `millctl consume` group member and its output.
-struct Following(Child, std::io::Lines<BufReader<ChildStdout>>);
+struct ConsumerProcess(Child, std::io::Lines<BufReader<ChildStdout>>);
 
-impl Following {
+impl ConsumerProcess {
     fn start(broker: &TestBroker, args: &[&str]) -> Self {
         let command = ["consume", "t", "--group", "g", "--follow"];
         let mut child = broker
@@ -257,10 +266,10 @@ impl Following {
 fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
     let broker = TestBroker::start_with(&SETTINGS);
     broker.ok(&["topic", "create", "t", "--partitions", "4"], b"");
-    let mut first = Following::start(&broker, &["--commit-interval", "50"]);
+    let mut first = ConsumerProcess::start(&broker, &["--commit-interval", "50"]);
     broker.ok(&["produce", "t", "--partition", "3"], b"one\n");
     assert_eq!(first.1.next().unwrap().unwrap(), "one");
-    let second = Following::start(&broker, &["--instance", "till-1"]);
+    let second = ConsumerProcess::start(&broker, &["--instance", "till-1"]);
     let shares = |described: &Value| -> Vec<usize> {
         let members = described["members"].as_array().unwrap();
         let reads = |member: &Value| {
@@ -345,8 +354,8 @@ impl Member {
                     next = consumer.next() => next.unwrap().record,
                     () = stopped.notified() => return consumer,
                 };
-                let place = (next.partition.0, next.offset.0);
-                seen.lock().unwrap().entry(place).or_default().push(name);
+                let position = (next.partition.0, next.offset.0);
+                seen.lock().unwrap().entry(position).or_default().push(name);
             }
         });
         Self { client, task, stop }
@@ -375,10 +384,13 @@ async fn produce(broker: &TestBroker, records: u32) {
     client.close().await;
 }
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let started_at = Instant::now();
-    while !holds() {
-        assert!(started_at.elapsed() < TIMEOUT, "{what} never happens");
+    while !condition() {
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "{description} never happens"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -388,7 +400,7 @@ async fn share(broker: &TestBroker, sizes: &[usize]) {
     let started_at = Instant::now();
     loop {
         let group = client.describe_group("g").await.unwrap();
-        let partitions = |of: &millrace_wire::TopicPartitions| of.partitions.len();
+        let partitions = |topic: &millrace_wire::TopicPartitions| topic.partitions.len();
         let mut shares: Vec<usize> = group
             .members
             .iter()
@@ -424,7 +436,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
     let staying = Member::start(&broker, "staying", &seen).await;
     share(&broker, &[2, 2, 2]).await;
     produce(&broker, 1_200).await;
-    until("the first part", || count() == 1_200).await;
+    wait_until("the first part", || count() == 1_200).await;
     let readers: BTreeSet<_> = seen.lock().unwrap().values().flatten().copied().collect();
     assert_eq!(readers.len(), 3, "each had its share");
 
@@ -433,7 +445,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
     client.close().await;
     share(&broker, &[3, 3]).await;
     produce(&broker, 600).await;
-    until("the second part", || count() == 1_800).await;
+    wait_until("the second part", || count() == 1_800).await;
 
     // The member disconnects without leaving, and its session expires.
     let (client, consumer) = crashing.stop().await;
@@ -441,14 +453,14 @@ async fn every_record_is_seen_when_any_member_leaves() {
     drop(consumer);
     share(&broker, &[6]).await;
     produce(&broker, 600).await;
-    until("the third part", || count() == 2_400).await;
+    wait_until("the third part", || count() == 2_400).await;
 
     tokio::task::block_in_place(|| {
         broker.kill();
         broker.restart();
     });
     produce(&broker, 600).await;
-    until("the last part", || count() == 3_000).await;
+    wait_until("the last part", || count() == 3_000).await;
     let (client, consumer) = staying.stop().await;
     consumer.close().await.unwrap();
     client.close().await;
@@ -471,11 +483,11 @@ async fn every_record_is_seen_when_any_member_leaves() {
 
     let seen = seen.lock().unwrap();
     assert!(seen.keys().all(|(_, offset)| *offset < 500));
-    let again = seen
+    let redelivered = seen
         .values()
         .filter(|readers| readers.contains(&"leaving") && readers.len() > 1);
     assert_eq!(
-        again.count(),
+        redelivered.count(),
         0,
         "what it had committed when it left was read once"
     );

@@ -17,42 +17,42 @@ use tempfile::TempDir;
 use crate::support;
 
 /// The brokers by number, and their shared state.
-struct Growing {
+struct GrowingCluster {
     dir: TempDir,
     commands: Vec<BrokerCommand>,
     processes: Vec<Option<BrokerProcess>>,
     /// The certificates that `millctl` has seen. A broker presents a different one after joining a
     /// cluster.
-    known: PathBuf,
+    known_brokers: PathBuf,
 }
 
-impl Growing {
+impl GrowingCluster {
     /// Starts broker 0 standalone.
-    fn alone() -> Self {
+    fn standalone() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let known = dir.path().join("known_alone");
-        let mut growing = Self {
+        let known_brokers = dir.path().join("known_alone");
+        let mut cluster = Self {
             dir,
             commands: Vec::new(),
             processes: Vec::new(),
-            known,
+            known_brokers,
         };
-        growing.add(&[]);
-        growing.start(0);
-        growing
+        cluster.add(&[]);
+        cluster.start(0);
+        cluster
     }
 
     fn add(&mut self, args: &[&str]) {
         let id = self.commands.len();
         let home = self.dir.path().join(format!("broker-{id}"));
         std::fs::create_dir_all(&home).unwrap();
-        let always = ["--http", "127.0.0.1:0", "--kafka", "none", "--cores", "1"];
+        let common_args = ["--http", "127.0.0.1:0", "--kafka", "none", "--cores", "1"];
         self.commands.push(BrokerCommand {
             bin: support::broker_bin(),
             data_dir: home.join("data"),
             quic: free_address(),
             log_file: home.join("broker.log"),
-            args: always.iter().chain(args).map(OsString::from).collect(),
+            args: common_args.iter().chain(args).map(OsString::from).collect(),
         });
         self.processes.push(None);
     }
@@ -74,8 +74,8 @@ impl Growing {
         self.processes[id].take().unwrap().kill().unwrap();
     }
 
-    /// Returns the settings of a cluster member that knows only broker `known`.
-    fn member(&self, id: usize, known: usize, cluster: &str) -> Vec<String> {
+    /// Returns the settings of a cluster member that knows only broker `bootstrap_broker`.
+    fn member(&self, id: usize, bootstrap_broker: usize, cluster: &str) -> Vec<String> {
         let certs = self.dir.path().join("certs");
         let file = |name: &str| certs.join(name).display().to_string();
         let settings = [
@@ -83,7 +83,10 @@ impl Growing {
             ("--cluster-id", cluster.to_owned()),
             (
                 "--controller-quorum-voters",
-                format!("{known}@{}", self.commands[known].quic),
+                format!(
+                    "{bootstrap_broker}@{}",
+                    self.commands[bootstrap_broker].quic
+                ),
             ),
             (
                 "--tls-certificate-file",
@@ -98,8 +101,8 @@ impl Growing {
             .collect()
     }
 
-    fn join(&mut self, known: usize, cluster: &str) {
-        let settings = self.member(self.commands.len(), known, cluster);
+    fn join(&mut self, bootstrap_broker: usize, cluster: &str) {
+        let settings = self.member(self.commands.len(), bootstrap_broker, cluster);
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
         self.add(&settings);
         self.start(self.commands.len() - 1);
@@ -116,12 +119,12 @@ impl Growing {
         self.commands[0]
             .args
             .extend(settings.iter().map(OsString::from));
-        self.known = self.dir.path().join("known_cluster");
+        self.known_brokers = self.dir.path().join("known_cluster");
         self.start(0);
-        self.until_they_vote(0, &[0]);
+        self.wait_for_voters(0, &[0]);
         self.join(0, &cluster);
         self.join(0, &cluster);
-        self.until_they_vote(0, &[0, 1, 2]);
+        self.wait_for_voters(0, &[0, 1, 2]);
         cluster
     }
 
@@ -130,7 +133,7 @@ impl Growing {
         let mut child = Command::new(env!("CARGO_BIN_EXE_millctl"))
             .args(args)
             .env("MILLRACE_BROKER", self.commands[broker].quic.to_string())
-            .env("MILLRACE_KNOWN_BROKERS", &self.known)
+            .env("MILLRACE_KNOWN_BROKERS", &self.known_brokers)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -155,12 +158,12 @@ impl Growing {
         Some(serde_json::from_slice(&printed).unwrap())
     }
 
-    fn until_they_vote(&self, broker: usize, voters: &[u64]) {
+    fn wait_for_voters(&self, broker: usize, voters: &[u64]) {
         eventually(&format!("{voters:?} vote"), || {
-            let Some(found) = self.json(broker, &["cluster", "voters"]) else {
+            let Some(response) = self.json(broker, &["cluster", "voters"]) else {
                 return false;
             };
-            let members = found["members"].as_array().unwrap().iter();
+            let members = response["members"].as_array().unwrap().iter();
             let votes = members.filter(|it| it["votes"] == true && it["alive"] == true);
             votes
                 .map(|it| it["id"].as_u64().unwrap())
@@ -176,7 +179,7 @@ impl Growing {
     /// Writes a record to `payments` in a transaction of the id `till`.
     #[tokio::main(flavor = "current_thread")]
     async fn pay(&self, broker: usize, value: &'static str) {
-        let trust = Trust::FirstUse(self.known.clone());
+        let trust = Trust::FirstUse(self.known_brokers.clone());
         let options = ConnectOptions::new(self.commands[broker].quic, trust);
         let client = Client::connect(options).await.unwrap();
         let producer = client.transactional_producer(TransactionalOptions::new("till"));
@@ -209,7 +212,7 @@ impl Growing {
     }
 }
 
-impl Drop for Growing {
+impl Drop for GrowingCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}", self.logs());
@@ -239,7 +242,7 @@ fn certs(dir: &Path, cluster: &str) {
 
 #[test]
 fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
-    let mut brokers = Growing::alone();
+    let mut brokers = GrowingCluster::standalone();
     brokers.ok(0, &["topic", "create", "orders"], b"");
     brokers.produce(0, 0);
     let cluster = brokers.grow_to_three();
@@ -278,7 +281,7 @@ fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
     for id in ["0", "1"] {
         brokers.ok(3, &["cluster", "decommission", id, "--timeout", "80"], b"");
     }
-    brokers.until_they_vote(3, &[2, 3, 4]);
+    brokers.wait_for_voters(3, &[2, 3, 4]);
     for id in [0, 1] {
         brokers.stop(id);
         let id = id.to_string();
@@ -292,13 +295,13 @@ fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
     let leader = brokers.json(3, &["cluster", "voters"]).unwrap();
     let leader = usize::try_from(leader["leader"].as_u64().unwrap()).unwrap();
     brokers.kill(leader);
-    let left = (2..5).find(|id| *id != leader).unwrap();
-    brokers.ok(left, &["topic", "create", "after"], b"");
-    brokers.produce(left, 300);
-    let mut found = brokers.consume(left, 400);
-    found.sort_unstable();
+    let survivor = (2..5).find(|id| *id != leader).unwrap();
+    brokers.ok(survivor, &["topic", "create", "after"], b"");
+    brokers.produce(survivor, 300);
+    let mut consumed = brokers.consume(survivor, 400);
+    consumed.sort_unstable();
     assert!(
-        found.into_iter().eq(0..400),
+        consumed.into_iter().eq(0..400),
         "what was acknowledged is there once"
     );
 }
@@ -306,7 +309,7 @@ fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
 /// Follows the manual for a broker that has topics, a group and transactions.
 #[test]
 fn a_standalone_broker_grows_to_three_replicas_of_everything() {
-    let mut brokers = Growing::alone();
+    let mut brokers = GrowingCluster::standalone();
     brokers.ok(0, &["topic", "create", "orders", "--partitions", "6"], b"");
     brokers.ok(0, &["topic", "create", "payments"], b"");
     brokers.produce(0, 0);
@@ -316,7 +319,7 @@ fn a_standalone_broker_grows_to_three_replicas_of_everything() {
     ];
     brokers.ok(0, &as_group, b"");
     brokers.pay(0, "before");
-    let health = |brokers: &Growing| brokers.json(0, &["cluster", "health"]);
+    let health = |brokers: &GrowingCluster| brokers.json(0, &["cluster", "health"]);
     assert_eq!(health(&brokers).unwrap()["warnings"], json!([]));
     let replicate = ["cluster", "replicate", "--all", "--replication-factor", "3"];
     let rejected = brokers.millctl(0, &replicate, b"").unwrap_err();
@@ -327,15 +330,19 @@ fn a_standalone_broker_grows_to_three_replicas_of_everything() {
     eventually("health succeeds and names the command", || {
         health(&brokers).is_some_and(|it| it["warnings"].to_string().contains(&command))
     });
-    let with = |more: &[&str]| brokers.json(1, &[&replicate[..], more].concat()).unwrap();
-    assert_eq!(with(&["--dry-run"])["complete"], false);
-    let started = with(&["--no-wait"]);
+    let replicate_with = |extra_args: &[&str]| {
+        brokers
+            .json(1, &[&replicate[..], extra_args].concat())
+            .unwrap()
+    };
+    assert_eq!(replicate_with(&["--dry-run"])["complete"], false);
+    let started = replicate_with(&["--no-wait"]);
     assert!(
         started["reassignments"].as_array().unwrap().len() >= 7,
         "{started}"
     );
-    assert_eq!(with(&["--max-wait", "80"])["complete"], true);
-    assert_eq!(with(&[])["reassignments"], json!([]));
+    assert_eq!(replicate_with(&["--max-wait", "80"])["complete"], true);
+    assert_eq!(replicate_with(&[])["reassignments"], json!([]));
     for topic in [
         "orders",
         "payments",
@@ -386,53 +393,56 @@ fn a_standalone_broker_grows_to_three_replicas_of_everything() {
 /// The list of replicas has several pages, and one page ends within a topic.
 #[test]
 fn replicate_sees_every_partition_and_rejects_unknown_topics() {
-    let brokers = Growing::alone();
+    let brokers = GrowingCluster::standalone();
     for topic in ["a", "b"] {
         brokers.ok(0, &["topic", "create", topic, "--partitions", "7000"], b"");
     }
     let replicate = ["cluster", "replicate", "--replication-factor", "1"];
-    let with = |more: &'static str| [&replicate[..], &[more]].concat();
+    let with_arg = |arg: &'static str| [&replicate[..], &[arg]].concat();
     assert_eq!(
-        brokers.json(0, &with("--all")).unwrap()["partitions"],
+        brokers.json(0, &with_arg("--all")).unwrap()["partitions"],
         14_000
     );
-    assert_eq!(brokers.json(0, &with("b")).unwrap()["partitions"], 7_000);
-    let rejected = brokers.millctl(0, &with("missing"), b"").unwrap_err();
+    assert_eq!(
+        brokers.json(0, &with_arg("b")).unwrap()["partitions"],
+        7_000
+    );
+    let rejected = brokers.millctl(0, &with_arg("missing"), b"").unwrap_err();
     assert!(rejected.contains("'missing'"), "{rejected}");
 }
 
 /// Brokers that should join an existing broker, but list each other as initial voters, form a
 /// separate cluster while it is down.
 #[test]
-fn two_clusters_with_one_id_stay_apart_and_report_it() {
-    let mut brokers = Growing::alone();
+fn two_clusters_with_one_id_do_not_merge_and_report_the_conflict() {
+    let mut brokers = GrowingCluster::standalone();
     brokers.ok(0, &["topic", "create", "orders"], b"");
     brokers.produce(0, 0);
     let described = brokers.json(0, &["cluster", "describe"]).unwrap();
     let cluster = described["cluster_id"].as_str().unwrap().to_owned();
     brokers.stop(0);
     certs(&brokers.dir.path().join("certs"), &cluster);
-    brokers.known = brokers.dir.path().join("known_cluster");
+    brokers.known_brokers = brokers.dir.path().join("known_cluster");
 
     for _ in 1..=2 {
         brokers.add(&[]);
     }
-    let lone = brokers.commands.iter().map(|it| it.args.clone());
-    let lone: Vec<Vec<OsString>> = lone.collect();
-    let all = (0..3).map(|id| format!("{id}@{}", brokers.commands[id].quic));
-    let all = all.collect::<Vec<_>>().join(",");
+    let standalone_args = brokers.commands.iter().map(|it| it.args.clone());
+    let standalone_args: Vec<Vec<OsString>> = standalone_args.collect();
+    let voters = (0..3).map(|id| format!("{id}@{}", brokers.commands[id].quic));
+    let voters = voters.collect::<Vec<_>>().join(",");
     for id in 1..=2 {
         let mut settings = brokers.member(id, 0, &cluster);
-        settings[5].clone_from(&all);
+        settings[5].clone_from(&voters);
         let settings = settings.iter().map(OsString::from);
         brokers.commands[id].args.extend(settings);
         brokers.start(id);
     }
-    brokers.until_they_vote(1, &[1, 2]);
+    brokers.wait_for_voters(1, &[1, 2]);
     (1..=2).for_each(|id| brokers.stop(id));
 
     // Use the configuration that every broker should have had.
-    for (id, args) in lone.into_iter().enumerate() {
+    for (id, args) in standalone_args.into_iter().enumerate() {
         let settings = brokers.member(id, 0, &cluster);
         brokers.commands[id].args = args;
         let settings = settings.iter().map(OsString::from);
@@ -441,9 +451,9 @@ fn two_clusters_with_one_id_stay_apart_and_report_it() {
     (0..3).for_each(|id| brokers.start(id));
     for broker in 0..3 {
         eventually("it is said that they are two", || {
-            let found = brokers.millctl(broker, &["cluster", "health", "--json"], b"");
+            let output = brokers.millctl(broker, &["cluster", "health", "--json"], b"");
             let log = std::fs::read_to_string(&brokers.commands[broker].log_file).unwrap();
-            found.is_err() && log.contains("two clusters have the id")
+            output.is_err() && log.contains("two clusters have the id")
         });
     }
     for (broker, count) in [(0, 1), (1, 0), (2, 0)] {
@@ -460,7 +470,7 @@ fn two_clusters_with_one_id_stay_apart_and_report_it() {
         std::fs::remove_dir_all(&brokers.commands[id].data_dir).unwrap();
     }
     (1..=2).for_each(|id| brokers.start(id));
-    brokers.until_they_vote(2, &[0, 1, 2]);
+    brokers.wait_for_voters(2, &[0, 1, 2]);
     eventually("the cluster is one", || {
         brokers.millctl(1, &["cluster", "health"], b"").is_ok()
     });

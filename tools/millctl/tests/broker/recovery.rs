@@ -5,9 +5,9 @@ use std::process::Command;
 
 use crate::support::TestBroker;
 
-fn run(broker: &TestBroker, words: &str, input: &str) -> String {
+fn run(broker: &TestBroker, command: &str, input: &str) -> String {
     let dir = broker.data_dir().to_str().unwrap();
-    let args: Vec<_> = words
+    let args: Vec<_> = command
         .split(' ')
         .map(|it| if it == "DIR" { dir } else { it })
         .collect();
@@ -31,18 +31,18 @@ fn fill(broker: &TestBroker) -> String {
 fn missing_metadata_is_moved_back_or_recovered_from_the_logs() {
     let mut broker = TestBroker::start_with(&["--journal", "on"]);
     let id = fill(&broker);
-    let (metadata, aside) = (
+    let (metadata, backup) = (
         broker.data_dir().join("metadata"),
         broker.data_dir().with_file_name("aside"),
     );
     broker.stop();
-    fs::rename(&metadata, &aside).unwrap();
+    fs::rename(&metadata, &backup).unwrap();
     let error = broker.try_start().unwrap_err().to_string();
     assert!(
         error.contains("its metadata is missing") && !metadata.exists(),
         "{error}"
     );
-    fs::rename(&aside, &metadata).unwrap();
+    fs::rename(&backup, &metadata).unwrap();
     broker.restart();
     run(&broker, "produce orders", "c\n");
 
@@ -121,9 +121,9 @@ fn a_missing_folder_is_moved_back_or_reported() {
     let mut broker = TestBroker::start_with(&[]);
     let id = fill(&broker);
     let folder = broker.data_dir().join(format!("logs/{id}-0"));
-    let aside = broker.data_dir().with_file_name("aside");
+    let backup = broker.data_dir().with_file_name("aside");
     broker.stop();
-    fs::rename(&folder, &aside).unwrap();
+    fs::rename(&folder, &backup).unwrap();
     broker.restart();
     run(&broker, "produce orders", "c\n");
     let health = broker.run(&["cluster", "health"], b"");
@@ -136,7 +136,7 @@ fn a_missing_folder_is_moved_back_or_reported() {
     broker.stop();
     fs::remove_dir_all(&folder).unwrap();
     fs::remove_dir_all(broker.data_dir().join("high-watermarks")).unwrap();
-    fs::rename(&aside, &folder).unwrap();
+    fs::rename(&backup, &folder).unwrap();
     broker.restart();
     assert_eq!(run(&broker, "consume orders", ""), "a\nb\n");
 }

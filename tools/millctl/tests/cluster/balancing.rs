@@ -10,9 +10,9 @@ use super::rig::Cluster;
 #[test]
 fn hot_leaders_stay_while_they_are_pinned_and_spread_afterwards() {
     let cluster = Cluster::start_with(&[("auto.rebalance.window.ms", "4000")]);
-    let run = |words: &str| -> Value {
-        eventually(words, || {
-            serde_json::from_str(&cluster.run(1, words, "").ok()?).ok()
+    let run = |command: &str| -> Value {
+        eventually(command, || {
+            serde_json::from_str(&cluster.run(1, command, "").ok()?).ok()
         })
     };
     run("topic create hot --partitions 6 --replication-factor 3");

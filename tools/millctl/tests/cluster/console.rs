@@ -26,7 +26,7 @@ fn change(cluster: &Cluster, broker: usize, request: &str, body: &Value) -> Valu
 }
 
 /// The rows of a list, by one of their fields.
-fn all<'a>(response: &'a Value, list: &str, field: &str) -> Vec<&'a Value> {
+fn column<'a>(response: &'a Value, list: &str, field: &str) -> Vec<&'a Value> {
     let rows = response[list].as_array().unwrap().iter();
     rows.map(|row| &row[field]).collect()
 }
@@ -44,7 +44,7 @@ fn filled() -> Cluster {
         });
     }
     let partitions = get(&cluster, 1, "topics/orders/partitions");
-    let leaders = all(&partitions, "partitions", "leader");
+    let leaders = column(&partitions, "partitions", "leader");
     let leaders: BTreeSet<String> = leaders.iter().map(ToString::to_string).collect();
     assert_eq!(leaders.len(), 3, "{partitions}");
     for partition in 0..PARTITIONS {
@@ -74,7 +74,7 @@ fn every_broker_shows_the_whole_cluster() {
     }
     for broker in 1..=3 {
         let records = get(&cluster, broker, "topics/orders/records");
-        let values = all(&records, "records", "value").len();
+        let values = column(&records, "records", "value").len();
         assert_eq!(values, PARTITIONS as usize, "broker {broker}: {records}");
         assert_eq!(records["missing"], Value::Null, "{records}");
         // A broker's view of the groups may be as old as its last refresh.
@@ -87,8 +87,11 @@ fn every_broker_shows_the_whole_cluster() {
         assert_eq!(value, "value 4");
 
         let partitions = get(&cluster, broker, "topics/orders/partitions");
-        let ends = all(&partitions, "partitions", "high_watermark");
-        assert!(ends.iter().all(|end| **end == "1"), "{partitions}");
+        let high_watermarks = column(&partitions, "partitions", "high_watermark");
+        assert!(
+            high_watermarks.iter().all(|end| **end == "1"),
+            "{partitions}"
+        );
         let topic = get(&cluster, broker, "topics/orders");
         assert!(topic["bytes"].as_u64() > Some(0), "{topic}");
         let timeline = get(&cluster, broker, "topics/orders/timeline?from=1h&bars=1");
@@ -96,29 +99,33 @@ fn every_broker_shows_the_whole_cluster() {
 
         let groups = get(&cluster, broker, "groups");
         assert_eq!(groups["total"], GROUPS, "broker {broker}: {groups}");
-        assert_eq!(all(&groups, "groups", "lag"), vec![6; GROUPS], "{groups}");
-        let verdicts = all(&groups, "groups", "verdict");
+        assert_eq!(
+            column(&groups, "groups", "lag"),
+            vec![6; GROUPS],
+            "{groups}"
+        );
+        let verdicts = column(&groups, "groups", "verdict");
         for group in ["group-3", "group-7"] {
             let group = get(&cluster, broker, &format!("group?id={group}"));
-            let places = all(&group, "offsets", "lag");
-            assert_eq!(places, vec![1; PARTITIONS as usize], "{group}");
+            let lags = column(&group, "offsets", "lag");
+            assert_eq!(lags, vec![1; PARTITIONS as usize], "{group}");
             // The verdict is the same in every view.
             assert_eq!(&group["offsets"][0]["verdict"], verdicts[0], "{group}");
         }
 
         let response = get(&cluster, broker, "cluster");
-        let versions = all(&response, "brokers", "version");
+        let versions = column(&response, "brokers", "version");
         assert!(versions.iter().all(|it| it.is_string()), "{response}");
         assert_eq!(response["missing"], Value::Null, "{response}");
         let cores = get(&cluster, broker, "cores");
-        let brokers: BTreeSet<String> = all(&cores, "shards", "broker")
+        let brokers: BTreeSet<String> = column(&cores, "shards", "broker")
             .iter()
             .map(ToString::to_string)
             .collect();
         assert_eq!(brokers.len(), 3, "{cores}");
         // The topic was created through the first broker.
         let changes = get(&cluster, broker, "changes");
-        let texts = all(&changes, "changes", "text");
+        let texts = column(&changes, "changes", "text");
         assert!(texts.iter().any(|it| **it == "topic created"), "{changes}");
     }
     change(&cluster, 1, "DELETE group?id=group-5", &json!({}));
@@ -134,10 +141,10 @@ fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
     let expect = |exit_code, observed: Value, missing: Value| {
         eventually("both diagnoses cover the running brokers", || {
             let (code, of_millctl) = cluster.doctor();
-            let both = [of_millctl, get(&cluster, 1, "doctor?seconds=1")];
+            let reports = [of_millctl, get(&cluster, 1, "doctor?seconds=1")];
             let covers =
                 |it: &Value| it["brokers"] == observed && it["missing"][0]["broker"] == missing;
-            (code == Some(exit_code) && both.iter().all(covers)).then_some(())
+            (code == Some(exit_code) && reports.iter().all(covers)).then_some(())
         });
     };
     expect(0, json!([1, 2, 3]), Value::Null);
@@ -164,7 +171,7 @@ fn an_unresponsive_broker_is_reported_and_does_not_block_responses() {
         "{response}"
     );
     let records = get(&cluster, 1, "topics/orders/records");
-    assert_eq!(all(&records, "records", "value").len(), 4, "{records}");
+    assert_eq!(column(&records, "records", "value").len(), 4, "{records}");
     let missing = &records["missing"][0];
     assert_eq!(
         (&missing["broker"], &missing["partitions"]),

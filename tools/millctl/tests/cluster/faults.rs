@@ -15,47 +15,47 @@ use millrace_testkit::process::{BrokerProcess, Launcher};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{ONE_AT_A_TIME, support};
+use crate::{CLUSTER_LOCK, support};
 
 /// The time within which a fault must be reported or repaired.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a test watches for something that must not happen.
-const WHILE_NOTHING_HAPPENS: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// Three brokers that stop when the test ends.
 struct TestCluster {
     dir: TempDir,
     brokers: Vec<Value>,
-    _alone: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 impl TestCluster {
     fn new() -> Self {
-        let alone = ONE_AT_A_TIME.lock();
+        let guard = CLUSTER_LOCK.lock();
         let mut cluster = Self {
             dir: tempfile::tempdir().unwrap(),
             brokers: Vec::new(),
-            _alone: alone.unwrap_or_else(PoisonError::into_inner),
+            _guard: guard.unwrap_or_else(PoisonError::into_inner),
         };
-        cluster.up();
+        cluster.start_cluster();
         cluster
     }
 
-    fn place(&self) -> PathBuf {
+    fn cluster_dir(&self) -> PathBuf {
         self.dir.path().join("cluster")
     }
 
-    fn up(&mut self) {
-        let up = ["cluster", "up", "--nodes", "3", "--detach", "--json"];
-        let created = self.local(&up).unwrap();
+    fn start_cluster(&mut self) {
+        let args = ["cluster", "up", "--nodes", "3", "--detach", "--json"];
+        let created = self.local(&args).unwrap();
         assert!(created.status.success(), "{created:?}");
         self.brokers = serde_json::from_slice(&created.stdout).unwrap();
     }
 
     fn local(&self, args: &[&str]) -> std::io::Result<Output> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_millctl"));
-        command.args(args).arg("--dir").arg(self.place());
+        command.args(args).arg("--dir").arg(self.cluster_dir());
         command.env("MILLRACE_BIN", support::broker_bin()).output()
     }
 
@@ -76,19 +76,19 @@ impl TestCluster {
         (output.status.success(), text)
     }
 
-    fn until_health(&self, what: &str, holds: impl Fn(bool, &str) -> bool) {
-        eventually_within(TIMEOUT, what, || {
+    fn wait_for_health(&self, description: &str, condition: impl Fn(bool, &str) -> bool) {
+        eventually_within(TIMEOUT, description, || {
             let (healthy, text) = self.health();
-            holds(healthy, &text)
+            condition(healthy, &text)
         });
     }
 
-    fn until_healthy(&self) {
-        self.until_health("all is well", |healthy, _| healthy);
+    fn wait_until_healthy(&self) {
+        self.wait_for_health("all is well", |healthy, _| healthy);
     }
 
     /// Starts a producer that exits when all in-sync replicas have the lines.
-    fn begin_to_produce(&self, topic: &str, lines: &str) -> Child {
+    fn start_producer(&self, topic: &str, lines: &str) -> Child {
         let mut child = self
             .millctl(&["produce", topic])
             .stdin(Stdio::piped())
@@ -102,7 +102,7 @@ impl TestCluster {
     }
 
     fn produce(&self, topic: &str, lines: &str) {
-        let sent = self.begin_to_produce(topic, lines).wait_with_output();
+        let sent = self.start_producer(topic, lines).wait_with_output();
         assert!(sent.as_ref().unwrap().status.success(), "{sent:?}");
     }
 
@@ -113,19 +113,25 @@ impl TestCluster {
     }
 
     /// Starts a broker with another broker's settings and these overrides.
-    fn extra_broker(&self, like: u32, over: &[(&str, &str)]) -> BrokerProcess {
-        let config = self.place().join(format!("broker-{like}/millrace.toml"));
-        let elsewhere = self.dir.path().join("elsewhere");
-        let own = [
-            ("--data-dir", elsewhere.to_str().unwrap()),
+    fn extra_broker(&self, template: u32, overrides: &[(&str, &str)]) -> BrokerProcess {
+        let config = self
+            .cluster_dir()
+            .join(format!("broker-{template}/millrace.toml"));
+        let data_dir = self.dir.path().join("elsewhere");
+        let defaults = [
+            ("--data-dir", data_dir.to_str().unwrap()),
             ("--quic", "127.0.0.1:0"),
             ("--kafka", "none"),
             ("--http", "none"),
         ];
-        let is_over = |key: &str| over.iter().any(|(other, _)| *other == key);
-        let own = own.iter().filter(|(key, _)| !is_over(key));
+        let is_over = |key: &str| overrides.iter().any(|(other, _)| *other == key);
+        let defaults = defaults.iter().filter(|(key, _)| !is_over(key));
         serve(&config)
-            .args(own.chain(over).flat_map(|(key, value)| [key, value]))
+            .args(
+                defaults
+                    .chain(overrides)
+                    .flat_map(|(key, value)| [key, value]),
+            )
             .spawn()
     }
 
@@ -136,7 +142,7 @@ impl TestCluster {
 
     /// Starts a stopped broker in its own directory, with additional flags.
     fn start_with(&self, broker: u32, flags: &[&str]) -> BrokerProcess {
-        let path = self.place().join(format!("broker-{broker}"));
+        let path = self.cluster_dir().join(format!("broker-{broker}"));
         serve(&path.join("millrace.toml"))
             .args(flags)
             .configure(|command| command.current_dir(&path))
@@ -175,13 +181,13 @@ fn a_broker_of_another_cluster_does_not_start() {
     let other = "0123456789abcdef0123456789abcdef";
     let foreign = cluster.extra_broker(3, &[("--cluster-id", other)]);
     assert_rejected(foreign, other);
-    cluster.until_healthy();
+    cluster.wait_until_healthy();
 }
 
 #[test]
 fn the_data_of_another_broker_is_not_modified() {
     let cluster = TestCluster::new();
-    let data = |id: u32| cluster.place().join(format!("broker-{id}/data"));
+    let data = |id: u32| cluster.cluster_dir().join(format!("broker-{id}/data"));
     let text = |path: &Path| path.to_str().unwrap().to_owned();
     let used = cluster.extra_broker(2, &[("--data-dir", &text(&data(2)))]);
     assert_rejected(used, "in use by another broker");
@@ -191,9 +197,9 @@ fn the_data_of_another_broker_is_not_modified() {
         others,
         "belongs to node.id 3, but this broker is configured as 2",
     );
-    let up = cluster.local(&["cluster", "up", "--detach", "--json"]);
-    assert!(up.unwrap().status.success());
-    cluster.until_healthy();
+    let output = cluster.local(&["cluster", "up", "--detach", "--json"]);
+    assert!(output.unwrap().status.success());
+    cluster.wait_until_healthy();
 }
 
 #[test]
@@ -204,13 +210,13 @@ fn the_id_of_a_live_broker_cannot_be_taken() {
     cluster.produce("orders", "before\n");
     // One of them leads the metadata quorum, so the check cannot rely on asking that broker.
     for number in 1..=3 {
-        let own = cluster.dir.path().join(format!("thief-{number}"));
-        let thief = cluster.extra_broker(number, &[("--data-dir", own.to_str().unwrap())]);
+        let data_dir = cluster.dir.path().join(format!("thief-{number}"));
+        let duplicate = cluster.extra_broker(number, &[("--data-dir", data_dir.to_str().unwrap())]);
         let rejection = format!("another process is running as broker {number}");
         eventually_within(TIMEOUT, "it is refused", || {
-            thief.log().contains(&rejection)
+            duplicate.log().contains(&rejection)
         });
-        cluster.until_healthy();
+        cluster.wait_until_healthy();
     }
     cluster.produce("orders", "after\n");
     assert_eq!(cluster.read("orders"), "before\nafter\n");
@@ -225,23 +231,23 @@ fn damage(file: &Path) {
 }
 
 #[test]
-fn a_voter_with_damaged_metadata_keeps_it_aside_and_copies_the_quorum() {
+fn a_voter_backs_up_damaged_metadata_and_copies_it_from_the_quorum() {
     let cluster = TestCluster::new();
     let created = cluster.millctl(&["topic", "create", "orders"]).output();
     assert!(created.as_ref().unwrap().status.success(), "{created:?}");
     cluster.produce("orders", "before\n");
     cluster.kill(3);
-    let data = cluster.place().join("broker-3/data");
+    let data = cluster.cluster_dir().join("broker-3/data");
     let logs = data.join("metadata/quorum/logs");
     let log = fs::read_dir(&logs).unwrap().next().unwrap().unwrap().path();
     damage(&log.join("00000000000000000000.log"));
-    cluster.until_health("it is missed", |_, text| {
+    cluster.wait_for_health("it is missed", |_, text| {
         text.contains("broker 3 is fenced")
     });
     cluster.produce("orders", "meanwhile\n");
 
-    let _back = cluster.start(3);
-    cluster.until_healthy();
+    let _restarted = cluster.start(3);
+    cluster.wait_until_healthy();
     assert!(data.join("metadata/quorum.damaged-2").is_dir());
     assert_eq!(cluster.read("orders"), "before\nmeanwhile\n");
 }
@@ -257,8 +263,8 @@ fn corrupt_last_in_sync_replica(
         &format!("topic create orders --config min.insync.replicas=2 {options}"),
         "cluster reassign orders --partition 0 --replicas 2,3",
     ] {
-        let words: Vec<_> = command.split_whitespace().collect();
-        let output = cluster.millctl(&words).output().unwrap();
+        let args: Vec<_> = command.split_whitespace().collect();
+        let output = cluster.millctl(&args).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     }
     // Batches of this size bypass the journal.
@@ -267,7 +273,7 @@ fn corrupt_last_in_sync_replica(
         cluster.produce("orders", &line);
     }
     cluster.kill(3);
-    cluster.until_health("it is missed", |_, text| {
+    cluster.wait_for_health("it is missed", |_, text| {
         text.contains("broker 3 is fenced")
     });
     cluster.kill(2);
@@ -280,14 +286,19 @@ fn corrupt_last_in_sync_replica(
 }
 
 fn damage_largest_log(cluster: &TestCluster, broker: u32) {
-    let logs = fs::read_dir(cluster.place().join(format!("broker-{broker}/data/logs"))).unwrap();
+    let logs = fs::read_dir(
+        cluster
+            .cluster_dir()
+            .join(format!("broker-{broker}/data/logs")),
+    )
+    .unwrap();
     let segments = logs.map(|it| it.unwrap().path().join("00000000000000000000.log"));
     let segment = segments.max_by_key(|it| it.metadata().map_or(0, |it| it.len()));
     damage(&segment.unwrap());
 }
 
 #[test]
-fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
+fn the_last_in_sync_replica_repairs_records_from_an_eligible_replica() {
     for (options, flags) in [
         ("", &[][..]),
         ("", &["--data-dirs", "data,second"]),
@@ -300,7 +311,7 @@ fn the_last_in_sync_replica_gets_corrupt_records_back_from_an_eligible_one() {
         eventually_within(TIMEOUT, "it is repaired", || {
             corrupt.log().contains("restored from another copy")
         });
-        cluster.until_healthy();
+        cluster.wait_until_healthy();
         cluster.produce("orders", "after\n");
         assert!(cluster.read("orders") == records + "after\n");
     }
@@ -336,11 +347,11 @@ fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
     let mut returned = Vec::new();
     for broker in [3, 2] {
         cluster.kill(broker);
-        cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
-        let data = cluster.place().join(format!("broker-{broker}/data"));
+        cluster.wait_for_health("it is missed", |_, text| text.contains("is fenced"));
+        let data = cluster.cluster_dir().join(format!("broker-{broker}/data"));
         fs::remove_dir_all(data).unwrap();
         returned.push(cluster.start(u32::try_from(broker).unwrap()));
-        cluster.until_healthy();
+        cluster.wait_until_healthy();
         eventually_within(TIMEOUT, "it votes again", || {
             !voters(&cluster).contains("learner")
         });
@@ -360,10 +371,10 @@ fn the_last_broker_stays_ready_after_the_others_were_stopped() {
         });
     }
     // Longer than the lease and the isolation timeout together.
-    std::thread::sleep(4 * WHILE_NOTHING_HAPPENS);
+    std::thread::sleep(4 * QUIET_PERIOD);
     let listed = cluster.millctl(&["topic", "list"]).output().unwrap();
     assert!(listed.status.success(), "{listed:?}");
-    let log = fs::read_to_string(cluster.place().join("broker-1/broker.log")).unwrap();
+    let log = fs::read_to_string(cluster.cluster_dir().join("broker-1/broker.log")).unwrap();
     assert!(!log.contains("clients are disconnected"), "{log}");
 }
 
@@ -379,13 +390,13 @@ fn a_follower_copies_a_batch_that_is_larger_than_its_memory_budget() {
     ];
     assert!(cluster.millctl(&create).output().unwrap().status.success());
     cluster.kill(3);
-    cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
+    cluster.wait_for_health("it is missed", |_, text| text.contains("is fenced"));
     cluster.produce("large", &("x".repeat(5 << 20) + "\n"));
-    let config = cluster.place().join("broker-3/millrace.toml");
+    let config = cluster.cluster_dir().join("broker-3/millrace.toml");
     let settings = fs::read_to_string(&config).unwrap();
     fs::write(config, format!("shard.memory.bytes = \"2MiB\"\n{settings}")).unwrap();
     let _small = cluster.start(3);
-    cluster.until_healthy();
+    cluster.wait_until_healthy();
 }
 
 #[test]
@@ -404,9 +415,9 @@ fn a_restart_does_not_take_memory_for_each_partition() {
         .unwrap();
     assert!(producer.wait().unwrap().success());
     cluster.kill(3);
-    cluster.until_health("it is missed", |_, text| text.contains("is fenced"));
+    cluster.wait_for_health("it is missed", |_, text| text.contains("is fenced"));
     let restarted = cluster.start(3);
-    cluster.until_healthy();
+    cluster.wait_until_healthy();
     let status = fs::read_to_string(format!("/proc/{}/status", restarted.id())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib: u64 = peak.unwrap().trim_end_matches("kB").trim().parse().unwrap();
@@ -427,18 +438,18 @@ fn nothing_is_acknowledged_until_min_isr_is_restored() {
     assert!(created.status.success(), "{created:?}");
     cluster.produce("orders", "before\n");
     cluster.kill(3);
-    cluster.until_health("it is named", |_, text| {
+    cluster.wait_for_health("it is named", |_, text| {
         text.contains("broker 3 is fenced")
             && text.contains("orders-0 has fewer in-sync replicas than min.insync.replicas")
     });
-    let mut waiting = cluster.begin_to_produce("orders", "meanwhile\n");
-    std::thread::sleep(WHILE_NOTHING_HAPPENS);
+    let mut waiting = cluster.start_producer("orders", "meanwhile\n");
+    std::thread::sleep(QUIET_PERIOD);
     assert_eq!(waiting.try_wait().unwrap(), None, "it is not acknowledged");
     assert_eq!(cluster.read("orders"), "before\n");
-    cluster.up();
+    cluster.start_cluster();
     let sent = waiting.wait_with_output().unwrap();
     assert!(sent.status.success(), "{sent:?}");
-    cluster.until_healthy();
+    cluster.wait_until_healthy();
     assert_eq!(cluster.read("orders"), "before\nmeanwhile\n");
 }
 
@@ -460,21 +471,21 @@ fn a_consumer_resumes_after_a_full_restart_in_the_wrong_order() {
     for broker in [1, 2, 3] {
         cluster.kill(broker);
     }
-    let mut back = vec![cluster.start(1)];
+    let mut restarted = vec![cluster.start(1)];
     // Its stored metadata shows a healthy cluster.
-    cluster.until_health("the first says that it has not joined", |healthy, text| {
+    cluster.wait_for_health("the first says that it has not joined", |healthy, text| {
         !healthy && text.contains("the responding broker 1 ")
     });
-    std::thread::sleep(WHILE_NOTHING_HAPPENS);
-    back.extend([2, 3].map(|broker| cluster.start(broker)));
-    cluster.until_healthy();
+    std::thread::sleep(QUIET_PERIOD);
+    restarted.extend([2, 3].map(|broker| cluster.start(broker)));
+    cluster.wait_until_healthy();
     cluster.produce("orders", &lines(6..9));
     let read = reader.wait_with_output().unwrap();
     assert!(read.status.success(), "{read:?}");
     let text = String::from_utf8(read.stdout).unwrap();
-    let mut seen: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
-    seen.sort_unstable();
-    assert_eq!(seen, (0..9).collect::<Vec<_>>());
+    let mut consumed: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
+    consumed.sort_unstable();
+    assert_eq!(consumed, (0..9).collect::<Vec<_>>());
     let mut stored: Vec<String> = cluster.read("orders").lines().map(Into::into).collect();
     stored.sort_unstable();
     assert_eq!(stored.len(), 9, "{stored:?}");

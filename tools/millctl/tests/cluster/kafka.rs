@@ -17,11 +17,11 @@ const WITH_RACK: i16 = 12;
 const WITHOUT_RACK: i16 = 10;
 
 fn fetch(cluster: &Cluster, broker: usize, version: i16, rack: &str, offset: i64) -> PartitionData {
-    let wanted = FetchRequest {
+    let request = FetchRequest {
         max_wait_ms: 100,
         ..client::fetch_request(TOPIC, [(0, offset)])
     };
-    fetch_with(cluster, broker, version, rack, wanted)
+    fetch_with(cluster, broker, version, rack, request)
 }
 
 fn fetch_with(
@@ -29,17 +29,17 @@ fn fetch_with(
     broker: usize,
     version: i16,
     rack: &str,
-    wanted: FetchRequest,
+    request: FetchRequest,
 ) -> PartitionData {
-    let wanted = FetchRequest {
+    let request = FetchRequest {
         rack_id: rack.to_owned(),
-        ..wanted
+        ..request
     };
-    let mut fetched = client::fetched(cluster.connect(broker).call(version, wanted));
+    let mut fetched = client::fetched(cluster.connect(broker).call(version, request));
     fetched.responses.remove(0).partitions.remove(0)
 }
 
-fn is(data: &PartitionData, code: ErrorCode) {
+fn assert_code(data: &PartitionData, code: ErrorCode) {
     assert_eq!(ErrorCode::from_i16(data.error_code), code, "{data:?}");
 }
 
@@ -55,7 +55,7 @@ fn consumers_read_from_a_follower_in_their_rack() {
 
     // The leader redirects a client that sends its rack and supports redirection.
     let sent = fetch(&cluster, 1, WITH_RACK, "rack-2", 0);
-    is(&sent, ErrorCode::None);
+    assert_code(&sent, ErrorCode::None);
     assert_eq!((sent.preferred_read_replica, sent.records.len()), (2, 0));
     for (version, rack) in [
         (WITH_RACK, ""),
@@ -64,7 +64,7 @@ fn consumers_read_from_a_follower_in_their_rack() {
         (WITHOUT_RACK, "rack-2"),
     ] {
         let served = fetch(&cluster, 1, version, rack, 0);
-        is(&served, ErrorCode::None);
+        assert_code(&served, ErrorCode::None);
         assert_eq!(served.preferred_read_replica, -1, "{version} {rack}");
         assert_eq!(client::records(&served), client::from(0, &["a", "b", "c"]));
     }
@@ -72,26 +72,26 @@ fn consumers_read_from_a_follower_in_their_rack() {
     // The follower serves only records that it knows to be committed.
     let served = eventually("the follower's high watermark", || {
         let served = fetch(&cluster, 2, WITH_RACK, "rack-2", 0);
-        is(&served, ErrorCode::None);
+        assert_code(&served, ErrorCode::None);
         (served.high_watermark == 3).then_some(served)
     });
     assert_eq!(client::records(&served), client::from(0, &["a", "b", "c"]));
-    is(
+    assert_code(
         &fetch(&cluster, 2, WITH_RACK, "rack-2", 4),
         ErrorCode::OffsetNotAvailable,
     );
-    is(
+    assert_code(
         &fetch(&cluster, 1, WITH_RACK, "rack-1", 4),
         ErrorCode::OffsetOutOfRange,
     );
-    is(
+    assert_code(
         &fetch(&cluster, 2, WITHOUT_RACK, "", 0),
         ErrorCode::NotLeaderOrFollower,
     );
     let mut later = client::fetch_request(TOPIC, [(0, 0)]);
     later.topics[0].partitions[0].current_leader_epoch = 1_000;
     let later = fetch_with(&cluster, 2, WITH_RACK, "rack-2", later);
-    is(&later, ErrorCode::UnknownLeaderEpoch);
+    assert_code(&later, ErrorCode::UnknownLeaderEpoch);
 
     // A fetch that waits at the follower ends when its high watermark rises.
     let waiting = client::fetch_request(TOPIC, [(0, 3)]);
@@ -114,8 +114,8 @@ fn consumers_read_from_a_follower_in_their_rack() {
         cluster.partition(1, TOPIC).isr_nodes == [1, 2]
     });
     cluster.signal(3, "-CONT");
-    let kept = fetch(&cluster, 1, WITH_RACK, "rack-9", 0);
-    assert_eq!(client::records(&kept).len(), 4);
+    let from_leader = fetch(&cluster, 1, WITH_RACK, "rack-9", 0);
+    assert_eq!(client::records(&from_leader).len(), 4);
     eventually("the follower back in its rack", || {
         let sent = fetch(&cluster, 1, WITH_RACK, "rack-3", 0);
         sent.preferred_read_replica == 3
@@ -145,7 +145,7 @@ fn pipelined_batches_wait_for_the_retry_of_a_rejected_batch() {
         };
         let batch = client::stamped(&["x"], stamp);
         let request = client::produce_request(-1, TOPIC, [(0, Some(batch))]);
-        let stored = client::only(kafka.call(client::PRODUCE, request));
+        let stored = client::single_result(kafka.call(client::PRODUCE, request));
         (ErrorCode::from_i16(stored.error_code), stored.base_offset)
     };
     let (known, unknown) = (5, 6);
@@ -205,8 +205,8 @@ fn the_load_generator_follows_leaders() {
     let done = load.wait_with_output().unwrap();
     let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
     let lost = &report["lost"];
-    for what in ["unanswered", "undelivered", "unsent"] {
-        assert_eq!(lost[what], 0, "{what}: {lost}");
+    for counter in ["unanswered", "undelivered", "unsent"] {
+        assert_eq!(lost[counter], 0, "{counter}: {lost}");
     }
     assert_eq!(report["errors"], serde_json::json!({}));
     assert_eq!(report["records"], 1200);
@@ -248,7 +248,7 @@ fn a_rejection_by_a_follower_names_the_leader() {
     request.topics[0].partitions[0].current_leader_epoch = reported.1 - 1;
     let response = client::fetched(cluster.connect(2).call(16, request));
     let rejected = &response.responses[0].partitions[0];
-    is(rejected, ErrorCode::FencedLeaderEpoch);
+    assert_code(rejected, ErrorCode::FencedLeaderEpoch);
     let leader = &rejected.current_leader;
     assert_eq!((leader.leader_id, leader.leader_epoch), reported);
     let endpoints = response.node_endpoints.iter();
@@ -283,8 +283,8 @@ fn reassign(
 }
 
 fn reassigning(cluster: &Cluster) -> Vec<OngoingTopicReassignment> {
-    let all = ListPartitionReassignmentsRequest::default();
-    let Response::ListPartitionReassignments(response) = cluster.connect(1).call(0, all) else {
+    let request = ListPartitionReassignmentsRequest::default();
+    let Response::ListPartitionReassignments(response) = cluster.connect(1).call(0, request) else {
         panic!("another response");
     };
     assert_eq!(response.error_code, 0);
@@ -331,13 +331,9 @@ fn a_cluster_is_administered_through_kafka_requests() {
         reassign(&cluster, TOPIC, Some(&[2, 1]), false),
         ErrorCode::InvalidReplicationFactor
     );
-    for impossible in [&[2, 9][..], &[], &[1, 1], &[-1]] {
-        let rejected = reassign(&cluster, TOPIC, Some(impossible), true);
-        assert_eq!(
-            rejected,
-            ErrorCode::InvalidReplicaAssignment,
-            "{impossible:?}"
-        );
+    for invalid in [&[2, 9][..], &[], &[1, 1], &[-1]] {
+        let rejected = reassign(&cluster, TOPIC, Some(invalid), true);
+        assert_eq!(rejected, ErrorCode::InvalidReplicaAssignment, "{invalid:?}");
     }
     assert_eq!(
         reassign(&cluster, TOPIC, None, true),
@@ -359,9 +355,9 @@ fn a_cluster_is_administered_through_kafka_requests() {
     eventually("the preferred leader", || {
         cluster.partition(1, TOPIC).leader_id == 2
     });
-    let again = elect(&cluster, 0, Some(&[(TOPIC, 0), (TOPIC, 7), ("none", 0)]));
+    let repeated = elect(&cluster, 0, Some(&[(TOPIC, 0), (TOPIC, 7), ("none", 0)]));
     let unknown = ErrorCode::UnknownTopicOrPartition;
-    assert_eq!(again, [ErrorCode::ElectionNotNeeded, unknown, unknown]);
+    assert_eq!(repeated, [ErrorCode::ElectionNotNeeded, unknown, unknown]);
     assert_eq!(elect(&cluster, 0, None), []);
     assert_eq!(
         elect(&cluster, 1, Some(&[(TOPIC, 0)])),
@@ -404,8 +400,8 @@ fn a_cluster_is_administered_through_kafka_requests() {
     eventually("a move called back", || reassigning(&cluster).is_empty());
     assert_eq!(unregister(&cluster, 3), ErrorCode::None);
     eventually("a broker that is gone", || {
-        let known = cluster.brokers_known(1, true);
-        known
+        let brokers = cluster.brokers_known(1, true);
+        brokers
             .iter()
             .map(|broker| broker.broker_id)
             .collect::<Vec<_>>()
@@ -495,19 +491,22 @@ fn features(cluster: &Cluster) {
         let Response::UpdateFeatures(response) = cluster.connect(2).call(version, request) else {
             panic!("another response");
         };
-        let each = response
+        let feature_result = response
             .results
             .first()
             .map(|result| ErrorCode::from_i16(result.error_code));
-        (ErrorCode::from_i16(response.error_code), each)
+        (ErrorCode::from_i16(response.error_code), feature_result)
     };
-    let own = &response.supported_features[0].name;
+    let feature_name = &response.supported_features[0].name;
     assert_eq!(
-        update(1, own, level),
+        update(1, feature_name, level),
         (ErrorCode::None, Some(ErrorCode::None))
     );
-    assert_eq!(update(2, own, level), (ErrorCode::None, None));
-    assert_eq!(update(2, own, 99), (ErrorCode::FeatureUpdateFailed, None));
+    assert_eq!(update(2, feature_name, level), (ErrorCode::None, None));
+    assert_eq!(
+        update(2, feature_name, 99),
+        (ErrorCode::FeatureUpdateFailed, None)
+    );
     let unknown = Some(ErrorCode::InvalidUpdateVersion);
     assert_eq!(
         update(1, "metadata.version", 20),

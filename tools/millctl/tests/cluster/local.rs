@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{ONE_AT_A_TIME, support};
+use crate::{CLUSTER_LOCK, support};
 
 const CLUSTER: &str = "c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1";
 
@@ -44,7 +44,7 @@ fn fails(args: &[&str], dir: &Path) -> String {
 fn certificates_are_created_added_and_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("certs");
-    let make = [
+    let create_args = [
         "certs",
         "--json",
         "--cluster-id",
@@ -54,7 +54,7 @@ fn certificates_are_created_added_and_renewed() {
         "--host",
         "2=b2",
     ];
-    let created = ok(&make, &dir);
+    let created = ok(&create_args, &dir);
     assert_eq!(created["cluster_id"], CLUSTER);
     assert_eq!(
         created["brokers"][1]["name"],
@@ -99,15 +99,15 @@ fn certificates_are_created_added_and_renewed() {
 /// A cluster in its own directory that stops when the test ends.
 struct TestCluster {
     dir: TempDir,
-    _alone: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 impl TestCluster {
     fn new() -> Self {
-        let alone = ONE_AT_A_TIME.lock();
+        let guard = CLUSTER_LOCK.lock();
         Self {
             dir: tempfile::tempdir().unwrap(),
-            _alone: alone.unwrap_or_else(PoisonError::into_inner),
+            _guard: guard.unwrap_or_else(PoisonError::into_inner),
         }
     }
 
@@ -122,20 +122,20 @@ impl Drop for TestCluster {
     }
 }
 
-fn runs(pid: &Value) -> bool {
+fn is_running(pid: &Value) -> bool {
     Path::new(&format!("/proc/{pid}/exe")).read_link().is_ok()
 }
 
 #[test]
 fn a_cluster_is_left_running_stopped_and_started_again() {
     let cluster = TestCluster::new();
-    let up = ["cluster", "up", "--detach", "--json"];
-    let first = ok(&[&up[..], &["--nodes", "3"]].concat(), cluster.dir());
+    let up_args = ["cluster", "up", "--detach", "--json"];
+    let first = ok(&[&up_args[..], &["--nodes", "3"]].concat(), cluster.dir());
     let brokers = first.as_array().unwrap();
     assert_eq!(brokers.len(), 3);
     for (broker, id) in brokers.iter().zip(1..) {
         assert_eq!(broker["id"], id);
-        assert!(runs(&broker["pid"]), "{broker}");
+        assert!(is_running(&broker["pid"]), "{broker}");
         for listener in ["quic", "kafka", "http"] {
             assert!(
                 broker[listener].as_str().unwrap().starts_with("127.0.0.1:"),
@@ -143,10 +143,14 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
             );
         }
     }
-    assert_eq!(ok(&up, cluster.dir()), first, "who runs is told of again");
+    assert_eq!(
+        ok(&up_args, cluster.dir()),
+        first,
+        "who runs is told of again"
+    );
     let error = fails(&["cluster", "up", "--json"], cluster.dir());
     assert!(error.contains("already running"), "{error}");
-    let error = fails(&[&up[..], &["--nodes", "2"]].concat(), cluster.dir());
+    let error = fails(&[&up_args[..], &["--nodes", "2"]].concat(), cluster.dir());
     assert!(error.contains("3 brokers"), "{error}");
 
     let killed = Command::new("kill")
@@ -155,10 +159,10 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
     assert!(killed.unwrap().success());
     let stopped = ok(&["cluster", "down", "--json"], cluster.dir());
     assert!(stopped.as_array().unwrap().len() >= 2, "{stopped}");
-    assert!(!brokers.iter().any(|broker| runs(&broker["pid"])));
+    assert!(!brokers.iter().any(|broker| is_running(&broker["pid"])));
 
-    let again = ok(&up, cluster.dir());
-    for (before, now) in brokers.iter().zip(again.as_array().unwrap()) {
+    let restarted = ok(&up_args, cluster.dir());
+    for (before, now) in brokers.iter().zip(restarted.as_array().unwrap()) {
         assert_eq!(before["quic"], now["quic"]);
         assert_ne!(before["pid"], now["pid"]);
     }
@@ -169,31 +173,33 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
 #[test]
 fn partitions_below_the_broker_minimum_are_reported() {
     let cluster = TestCluster::new();
-    let up = ok(&["cluster", "up", "--detach", "--json"], cluster.dir());
-    let brokers = up.as_array().unwrap().iter();
+    let started = ok(&["cluster", "up", "--detach", "--json"], cluster.dir());
+    let brokers = started.as_array().unwrap().iter();
     let addresses: Vec<&str> = brokers
         .map(|broker| broker["quic"].as_str().unwrap())
         .collect();
     let run_json = |args: &[&str]| -> Value {
         let mut command = Command::new(env!("CARGO_BIN_EXE_millctl"));
-        let known = cluster.dir().join("known_brokers");
+        let known_brokers = cluster.dir().join("known_brokers");
         command
             .args(args)
             .args(["--json", "--broker", &addresses.join(",")])
-            .env("MILLRACE_KNOWN_BROKERS", known);
+            .env("MILLRACE_KNOWN_BROKERS", known_brokers);
         serde_json::from_slice(&command.output().unwrap().stdout).unwrap()
     };
     let pairs = ["--partitions", "3", "--replication-factor", "2"];
     run_json(&[&["topic", "create", "pairs"][..], &pairs].concat());
-    let below = || run_json(&["cluster", "health"])["partitions"]["under_min_isr"].clone();
-    assert_eq!(below(), 0);
+    let under_min_isr = || run_json(&["cluster", "health"])["partitions"]["under_min_isr"].clone();
+    assert_eq!(under_min_isr(), 0);
     let killed = Command::new("kill")
-        .args(["-9", &up[0]["pid"].to_string()])
+        .args(["-9", &started[0]["pid"].to_string()])
         .status();
     assert!(killed.unwrap().success());
     let is_reported = (0..300).any(|_| {
         std::thread::sleep(Duration::from_millis(100));
-        below().as_u64().is_some_and(|below| below > 0)
+        under_min_isr()
+            .as_u64()
+            .is_some_and(|under_min_isr| under_min_isr > 0)
     });
     assert!(is_reported, "a replica of some pair is gone");
 }
@@ -201,25 +207,25 @@ fn partitions_below_the_broker_minimum_are_reported() {
 #[test]
 fn a_foreground_cluster_stops_with_the_command() {
     let cluster = TestCluster::new();
-    let mut up = millctl(&["cluster", "up", "--json"], cluster.dir())
+    let mut child = millctl(&["cluster", "up", "--json"], cluster.dir())
         .env("MILLRACE_BIN", support::broker_bin())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let mut line = String::new();
-    BufReader::new(up.stdout.take().unwrap())
+    BufReader::new(child.stdout.take().unwrap())
         .read_line(&mut line)
         .unwrap();
     let brokers: Value = serde_json::from_str(&line).unwrap();
     let brokers = brokers.as_array().unwrap();
-    assert!(brokers.iter().all(|broker| runs(&broker["pid"])));
+    assert!(brokers.iter().all(|broker| is_running(&broker["pid"])));
     let kill_status = Command::new("kill")
-        .args(["-INT", &up.id().to_string()])
+        .args(["-INT", &child.id().to_string()])
         .status();
     assert!(kill_status.unwrap().success());
-    assert_eq!(up.wait().unwrap().code(), Some(0));
-    assert!(!brokers.iter().any(|broker| runs(&broker["pid"])));
+    assert_eq!(child.wait().unwrap().code(), Some(0));
+    assert!(!brokers.iter().any(|broker| is_running(&broker["pid"])));
 }
 
 #[test]

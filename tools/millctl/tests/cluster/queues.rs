@@ -11,8 +11,8 @@ use super::rig::Cluster;
 #[test]
 fn dead_letters_return_once_and_a_consumer_follows_the_leaders() {
     let cluster = Cluster::start();
-    let json = |broker, words: &str| -> Value {
-        serde_json::from_str(&cluster.run(broker, words, "").unwrap()).unwrap()
+    let json = |broker, command: &str| -> Value {
+        serde_json::from_str(&cluster.run(broker, command, "").unwrap()).unwrap()
     };
     json(
         1,

@@ -81,11 +81,11 @@ fn a_recovered_cluster_takes_its_object_store_over() {
         ("remote.storage.disk.limit.percent", "100"),
     ]);
     let create = "topic create orders --partitions 1 --replication-factor 3 --config remote.storage.enable=true";
-    let upload = |cluster: &Cluster, word: &str| {
-        eventually("a write", || cluster.run(2, "produce orders", word).ok());
+    let upload = |cluster: &Cluster, marker: &str| {
+        eventually("a write", || cluster.run(2, "produce orders", marker).ok());
         eventually("the upload", || {
             let found = Command::new("grep")
-                .args(["-rq", word])
+                .args(["-rq", marker])
                 .arg(store.path())
                 .status();
             found.unwrap().success()
@@ -291,9 +291,9 @@ fn records_that_an_unclean_election_drops_are_exported_and_purged() {
     wait_until_healthy(&cluster);
     cluster.stop(1);
     let list = format!("log set-aside {}", data_dir(&cluster, 1).display());
-    let set_aside = |more: &str| -> Value {
+    let set_aside = |extra_args: &str| -> Value {
         cluster
-            .run(1, &format!("{list}{more}"), "")
+            .run(1, &format!("{list}{extra_args}"), "")
             .unwrap()
             .parse()
             .unwrap()

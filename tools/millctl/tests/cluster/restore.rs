@@ -40,11 +40,11 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
         }
         cluster
     };
-    let run = |cluster: &Cluster, user: &str, words: &str, input: &str| {
-        cluster.run(2, &format!("{words} --credentials {user}"), input)
+    let run = |cluster: &Cluster, user: &str, command: &str, input: &str| {
+        cluster.run(2, &format!("{command} --credentials {user}"), input)
     };
-    let consumed = |cluster: &Cluster, words: &str| {
-        eventually("the records", || run(cluster, &alice, words, "").ok())
+    let consumed = |cluster: &Cluster, command: &str| {
+        eventually("the records", || run(cluster, &alice, command, "").ok())
     };
 
     let mut old = start();
@@ -72,8 +72,8 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
         "--remote-storage-sources",
         &format!("old={url}"),
     ]);
-    let on_single = |words: &str| single.run(&Vec::from_iter(words.split(' ')), b"x\n");
-    let stderr = |words: &str| String::from_utf8(on_single(words).stderr).unwrap();
+    let on_single = |command: &str| single.run(&Vec::from_iter(command.split(' ')), b"x\n");
+    let stderr = |command: &str| String::from_utf8(on_single(command).stderr).unwrap();
     eventually("the descriptor", || {
         on_single("storage attach t --source old").status.success()
     });
@@ -120,14 +120,14 @@ fn a_secured_cluster_is_restored_on_fewer_brokers_and_on_more() {
         b"admin-secret\n",
     );
     let restore = |flags: &[&str]| {
-        let words = [
+        let command = [
             "storage",
             "restore-cluster",
             "--json",
             "--credentials",
             &admin,
         ];
-        parse(&String::from_utf8(single.ok(&[&words, flags].concat(), b"")).unwrap())
+        parse(&String::from_utf8(single.ok(&[&command, flags].concat(), b"")).unwrap())
     };
     eventually("the snapshots of the groups", || {
         restore(&[])["cluster"]["groups"] == 3
@@ -167,7 +167,8 @@ fn a_restored_topic_is_not_checked_against_its_former_high_watermark() {
         "--remote-storage-disk-limit-percent",
         "100",
     ]);
-    let run = |broker: &TestBroker, words: &str| broker.ok(&Vec::from_iter(words.split(' ')), b"");
+    let run =
+        |broker: &TestBroker, command: &str| broker.ok(&Vec::from_iter(command.split(' ')), b"");
     run(
         &broker,
         "topic create t --partitions 1 --config remote.storage.enable=true",
@@ -207,14 +208,14 @@ fn a_topic_is_restored_while_a_broker_is_silent() {
     let create = "topic create t --partitions 3 --config remote.storage.enable=true";
     cluster.run(1, create, "").unwrap();
     for partition in 0..3 {
-        let (produce, word) = (
+        let (produce, marker) = (
             format!("produce t --partition {partition}"),
             format!("record-{partition}"),
         );
-        eventually("a write", || cluster.run(1, &produce, &word).ok());
+        eventually("a write", || cluster.run(1, &produce, &marker).ok());
         eventually("the upload", || {
             let mut grep = std::process::Command::new("grep");
-            let found = grep.args(["-rq", &word]).arg(store.path()).status();
+            let found = grep.args(["-rq", &marker]).arg(store.path()).status();
             found.unwrap().success()
         });
     }

@@ -20,7 +20,7 @@ use millrace_testkit::poll::eventually;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{ONE_AT_A_TIME, support};
+use crate::{CLUSTER_LOCK, support};
 
 /// The timeout of HTTP requests, and of waits that a transaction timeout must not end.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ struct Broker {
 pub(crate) struct Cluster {
     dir: TempDir,
     brokers: Vec<Broker>,
-    _alone: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 fn millctl(args: &[&str], dir: &Path) -> Command {
@@ -50,9 +50,14 @@ fn millctl(args: &[&str], dir: &Path) -> Command {
 
 impl Cluster {
     /// Runs `millctl --json` against a broker, and returns its output or its error.
-    pub(crate) fn run(&self, broker: usize, words: &str, input: &str) -> Result<String, String> {
+    pub(crate) fn run(
+        &self,
+        broker: usize,
+        command_line: &str,
+        input: &str,
+    ) -> Result<String, String> {
         let mut child = millctl(&["--json"], self.dir.path())
-            .args(words.split(' '))
+            .args(command_line.split(' '))
             .env("MILLRACE_BROKER", &self.broker(broker).quic)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -80,7 +85,7 @@ impl Cluster {
 
     /// Starts a cluster with these additional broker settings.
     pub(crate) fn start_with(settings: &[(&str, &str)]) -> Self {
-        let alone = ONE_AT_A_TIME.lock();
+        let guard = CLUSTER_LOCK.lock();
         let dir = tempfile::tempdir().unwrap();
         let racks = [1, 2, 3].map(|rack| format!("rack-{rack}"));
         let created =
@@ -98,7 +103,7 @@ impl Cluster {
         let mut cluster = Self {
             dir,
             brokers: Vec::new(),
-            _alone: alone.unwrap_or_else(PoisonError::into_inner),
+            _guard: guard.unwrap_or_else(PoisonError::into_inner),
         };
         cluster.start_missing();
         cluster
@@ -260,8 +265,8 @@ impl Cluster {
 
     pub(crate) fn is_fenced(&self, id: i32) -> bool {
         let is_listed = |fenced| {
-            let known = self.brokers_known(1, fenced);
-            known.into_iter().find(|broker| broker.broker_id == id)
+            let brokers = self.brokers_known(1, fenced);
+            brokers.into_iter().find(|broker| broker.broker_id == id)
         };
         is_listed(false).is_none() && is_listed(true).is_some_and(|broker| broker.is_fenced)
     }

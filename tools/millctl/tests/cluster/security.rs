@@ -16,7 +16,7 @@ const IDLE_SECONDS: u64 = 12;
 
 /// Returns the number of brokers that a broker reports to the administrator, or 0 if the login
 /// fails.
-fn brokers_known(cluster: &Cluster, broker: usize) -> usize {
+fn broker_count(cluster: &Cluster, broker: usize) -> usize {
     let mut kafka = cluster.connect(broker);
     if kafka.log_in("admin", "admin-secret").0 != 0 {
         return 0;
@@ -39,7 +39,7 @@ fn idle_brokers_are_silent_and_suspect_no_peer() {
         ("security", "\"required\""),
         ("bootstrap.user.file", &format!("{admin:?}")),
     ]);
-    let all_know_all = || (1..=3).all(|broker| brokers_known(&cluster, broker) == 3);
+    let all_know_all = || (1..=3).all(|broker| broker_count(&cluster, broker) == 3);
     eventually("an administrator who logs in", all_know_all);
     let logs = || [1, 2, 3].map(|broker| cluster.log(broker));
     // Wait for the startup messages.
@@ -66,17 +66,17 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
         fs::read_to_string(&trusted).unwrap(),
         fs::read_to_string(ca.file()).unwrap(),
     );
-    let both = cluster.dir().join("both.pem");
-    fs::write(&both, format!("{old}{new}")).unwrap();
+    let bundle = cluster.dir().join("both.pem");
+    fs::write(&bundle, format!("{old}{new}")).unwrap();
     let load = cluster.load(&format!(
         "e2e --partitions 3 --replicas 3 --producers 3 --rate 300 --count 3600 --ca {}",
-        both.display()
+        bundle.display()
     ));
     let trust = |cluster: &Cluster, file: &Path| {
         fs::copy(file, &trusted).unwrap();
         (1..=3).for_each(|broker| apply_reload(cluster, broker));
     };
-    trust(&cluster, &both);
+    trust(&cluster, &bundle);
     for broker in 1..=3 {
         let terms = CertificateSpec {
             hosts: Vec::new(),
@@ -111,12 +111,12 @@ fn a_rolling_ca_replacement_rejects_no_connection() {
 
 /// Makes a broker reload its certificates, and waits for it.
 fn apply_reload(cluster: &Cluster, broker: usize) {
-    let taken = || {
+    let reload_count = || {
         let log = cluster.log(broker);
         log.matches("SIGHUP: the certificates were reloaded")
             .count()
     };
-    let before = taken();
+    let before = reload_count();
     cluster.signal(broker, "-HUP");
-    eventually("new certificates", || taken() > before);
+    eventually("new certificates", || reload_count() > before);
 }

@@ -21,10 +21,14 @@ fn call(cluster: &Cluster, group: &str, request: impl Into<Request>) -> Option<R
     )
 }
 
-fn await_group(cluster: &Cluster, group: &str, holds: impl Fn(&ShareGroupDescribedGroup) -> bool) {
+fn await_group(
+    cluster: &Cluster,
+    group: &str,
+    condition: impl Fn(&ShareGroupDescribedGroup) -> bool,
+) {
     eventually("the group's change", || {
         match call(cluster, group, describe(group))? {
-            Response::ShareGroupDescribe(it) => holds(&it.groups[0]).then_some(()),
+            Response::ShareGroupDescribe(it) => condition(&it.groups[0]).then_some(()),
             other => panic!("{other:?}"),
         }
     });

@@ -25,11 +25,11 @@ pub(super) fn coordinator(
         coordinator_keys: vec![key.to_owned()],
         ..Default::default()
     };
-    let Response::FindCoordinator(found) = cluster.connect(requested).call(4, request) else {
+    let Response::FindCoordinator(response) = cluster.connect(requested).call(4, request) else {
         panic!("another response");
     };
-    let found = &found.coordinators[0];
-    (found.error_code == 0).then(|| usize::try_from(found.node_id).unwrap())
+    let response = &response.coordinators[0];
+    (response.error_code == 0).then(|| usize::try_from(response.node_id).unwrap())
 }
 
 /// Groups or transactional ids that this broker coordinates.
@@ -40,13 +40,13 @@ pub(super) fn names_at(
     count: usize,
 ) -> Vec<String> {
     let names = (0..200).map(|number| format!("name-{number}"));
-    let is_there = |name: &String| {
+    let is_on_broker = |name: &String| {
         let found = eventually_within(TIMEOUT, "a coordinator", || {
             coordinator(cluster, broker, key_type, name)
         });
         found == broker
     };
-    let found: Vec<String> = names.filter(is_there).take(count).collect();
+    let found: Vec<String> = names.filter(is_on_broker).take(count).collect();
     assert_eq!(found.len(), count, "each broker coordinates some");
     found
 }
@@ -91,7 +91,7 @@ fn stable_offsets(group: &str) -> OffsetFetchRequest {
 }
 
 /// A batch of an idempotent producer.
-fn numbered(sequence: i32, topic: &str) -> ProduceRequest {
+fn idempotent_batch(sequence: i32, topic: &str) -> ProduceRequest {
     let stamp = ProducerStamp {
         id: ProducerId(77),
         epoch: ProducerEpoch(0),
@@ -112,9 +112,9 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
     let mut old = cluster.connect(1);
     assert_eq!(commit(&mut old, &group, "t", 1), ErrorCode::None);
     let mut producer = Producer::begin(&mut old, &id, Flow::Tv2);
-    let stored = client::only(old.call(client::PRODUCE, numbered(0, "t")));
+    let stored = client::single_result(old.call(client::PRODUCE, idempotent_batch(0, "t")));
     assert_eq!(stored.error_code, 0);
-    let (mut offsets_client, mut state_client, mut produces) =
+    let (mut offsets_client, mut state_client, mut produce_client) =
         (cluster.connect(1), cluster.connect(1), cluster.connect(1));
 
     cluster.signal(1, "-STOP");
@@ -124,7 +124,8 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
     });
     for sequence in 1..4 {
         let mut kafka = cluster.connect(new_leader);
-        let stored = client::only(kafka.call(client::PRODUCE, numbered(sequence, "t")));
+        let stored =
+            client::single_result(kafka.call(client::PRODUCE, idempotent_batch(sequence, "t")));
         assert_eq!(stored.error_code, 0);
     }
     let moved = |key_type, key| {
@@ -146,7 +147,7 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
         transactional_ids: vec![id],
     };
     state_client.send(0, describe);
-    produces.send(client::PRODUCE, numbered(4, "t"));
+    produce_client.send(client::PRODUCE, idempotent_batch(4, "t"));
     cluster.signal(1, "-CONT");
     let Response::OffsetFetch(response) = offsets_client.receive(ApiKey::OffsetFetch, 8).1 else {
         panic!("another response");
@@ -159,7 +160,8 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
     };
     let code = ErrorCode::from_i16(response.transaction_states[0].error_code);
     assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
-    let rejected = client::only(produces.receive(ApiKey::Produce, client::PRODUCE).1);
+    let rejected =
+        client::single_result(produce_client.receive(ApiKey::Produce, client::PRODUCE).1);
     let code = ErrorCode::from_i16(rejected.error_code);
     assert_eq!(code, ErrorCode::NotLeaderOrFollower, "{rejected:?}");
 }
@@ -260,17 +262,20 @@ fn millctl_reads_at_either_isolation_level_from_leader_and_follower() {
     let id = name_at(&cluster, 1, TRANSACTION);
     let mut kafka = cluster.connect(1);
     let mut producer = Producer::begin(&mut kafka, &id, Flow::Tv2);
-    for (value, ends) in [("lost", Some(false)), ("kept", Some(true)), ("open", None)] {
+    for (value, outcome) in [("lost", Some(false)), ("kept", Some(true)), ("open", None)] {
         producer.sequence = 0;
         assert_eq!(producer.produce(&mut kafka, "t", &[value]), ErrorCode::None);
-        if let Some(committed) = ends {
+        if let Some(committed) = outcome {
             assert_eq!(producer.end(&mut kafka, committed), ErrorCode::None);
         }
     }
     for rack in ["rack-1", "rack-2"] {
         let read = |level| cluster.consume(&["t", "--rack", rack, "--isolation-level", level]);
-        let mut eager = read("READ-UNCOMMITTED");
-        assert_eq!([(); 3].map(|()| eager.line()), ["lost", "kept", "open"]);
+        let mut uncommitted = read("READ-UNCOMMITTED");
+        assert_eq!(
+            [(); 3].map(|()| uncommitted.line()),
+            ["lost", "kept", "open"]
+        );
         assert_eq!(read("read_committed").line(), "kept");
     }
     assert!(cluster.metric(2, "millrace_consumed_records_as_follower_total") >= 3);

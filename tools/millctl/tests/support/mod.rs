@@ -123,9 +123,9 @@ impl TestBroker {
         let mut input = child.stdin.take().unwrap();
         let bytes = stdin.to_vec();
         // A command that exits early may close the pipe.
-        let feeding = std::thread::spawn(move || drop(input.write_all(&bytes)));
+        let feeder = std::thread::spawn(move || drop(input.write_all(&bytes)));
         let output = child.wait_with_output().unwrap();
-        feeding.join().unwrap();
+        feeder.join().unwrap();
         output
     }
 

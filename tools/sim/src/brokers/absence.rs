@@ -46,14 +46,14 @@ impl History {
     /// Runs the scenario and returns the number of acknowledged records.
     pub(super) fn try_long_absence(
         &self,
-        away: &Machine,
+        offline: &Machine,
         random: &mut fastrand::Rng,
     ) -> Result<u64, Violation> {
         self.step("the keys were not written", |client| async move {
             create(&client, TOPIC, PARTITIONS, 3, &SETTINGS).await;
             write(&client, DELETED, Some(b"a value")).await;
         })?;
-        away.end(&self.world, End::Kill, random);
+        offline.end(&self.world, End::Kill, random);
         self.setting.faults.borrow_mut().add(Fault::LongAbsence);
         self.step("the keys were not deleted", |client| async move {
             write(&client, DELETED, None).await;
@@ -62,7 +62,7 @@ impl History {
                 sleep(Duration::from_millis(100)).await;
             }
         })?;
-        away.start(&self.world);
+        offline.start(&self.world);
         for machine in &self.machines {
             for partition in 0..PARTITIONS {
                 let broker = machine.kafka();

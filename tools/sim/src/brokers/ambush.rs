@@ -17,7 +17,7 @@ use super::nemesis::Nemesis;
 use super::operator;
 
 /// The maximum delays. Their sum is below the broker's timeout for the controller.
-const HOLDS: [(&str, Duration); 2] = [
+const MAX_DELAYS: [(&str, Duration); 2] = [
     (PROPOSAL, Duration::from_millis(400)),
     (RESPONSE_TO_PROPOSAL, Duration::from_millis(1_200)),
 ];
@@ -35,14 +35,15 @@ const TO_JOINER: [Fault; 6] = [
 
 impl History {
     /// Enables or disables the delays.
-    pub(super) fn set_ambushes(&self, are_set: bool) {
-        for (name, longest) in HOLDS {
-            self.world.set_fault_point(name, are_set.then_some(longest));
+    pub(super) fn set_isr_delays(&self, are_set: bool) {
+        for (name, max_delay) in MAX_DELAYS {
+            self.world
+                .set_fault_point(name, are_set.then_some(max_delay));
         }
     }
 
     /// Injects a fault when a broker's proposal, or the response to it, starts being delayed.
-    pub(super) fn ambush(
+    pub(super) fn inject_isr_fault(
         &self,
         fault_point: FaultPointHit,
         nemesis: &mut Nemesis,
@@ -50,20 +51,25 @@ impl History {
     ) {
         self.setting.faults.borrow_mut().add(Fault::LateProposal);
         let leader = BrokerId(fault_point.process.0);
-        let mut led = self.machine(leader).replicas(self.setting.topic);
-        led.retain(|it| it.log.companion_kind().is_none());
-        led.retain(|it| it.state.leader == Some(leader) && outsiders(it).next().is_some());
+        let mut leader_replicas = self.machine(leader).replicas(self.setting.topic);
+        leader_replicas.retain(|it| it.log.companion_kind().is_none());
+        leader_replicas.retain(|it| {
+            it.state.leader == Some(leader) && out_of_sync_replicas(it).next().is_some()
+        });
         if fault_point.name == PROPOSAL {
-            let mut joiners: Vec<_> = led.iter().flat_map(outsiders).collect();
+            let mut joiners: Vec<_> = leader_replicas
+                .iter()
+                .flat_map(out_of_sync_replicas)
+                .collect();
             joiners.retain(|id| self.machine(*id).is_up());
             if let Some(joiner) = random.choice(joiners) {
-                let turn = self.ambushed.replace(self.ambushed.get() + 1);
-                let fault = TO_JOINER[turn % TO_JOINER.len()];
+                let round = self.isr_faults.replace(self.isr_faults.get() + 1);
+                let fault = TO_JOINER[round % TO_JOINER.len()];
                 nemesis.inject(&self.world, fault, self.machine(joiner));
             }
             return;
         }
-        for ReplicaView { log, state, .. } in led {
+        for ReplicaView { log, state, .. } in leader_replicas {
             let mut replicas = state.replicas;
             replicas.sort_by_key(|id| (*id != leader, !state.in_sync.contains(id)));
             let setting = self.setting.clone();
@@ -72,7 +78,7 @@ impl History {
     }
 }
 
-fn outsiders(replica: &ReplicaView) -> impl Iterator<Item = BrokerId> {
-    let all = replica.state.replicas.iter().copied();
-    all.filter(|id| !replica.state.in_sync.contains(id))
+fn out_of_sync_replicas(replica: &ReplicaView) -> impl Iterator<Item = BrokerId> {
+    let replicas = replica.state.replicas.iter().copied();
+    replicas.filter(|id| !replica.state.in_sync.contains(id))
 }

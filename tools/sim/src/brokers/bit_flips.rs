@@ -24,7 +24,7 @@ impl BitFlip {
     /// Flips a bit of long-durable data in a log of the topic with this id. Returns `None` if there
     /// is no such data, or if it may be the only copy of uncommitted records, which would be lost
     /// by design.
-    pub(super) fn turn(
+    pub(super) fn flip(
         machine: &Rc<Machine>,
         topic: &str,
         ledger: &Ledger,

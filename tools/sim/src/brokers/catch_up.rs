@@ -6,12 +6,12 @@ use millrace_model::ErrorCode;
 
 use super::client::{Client, Link, PRODUCE};
 use super::machine::{End, Machine};
-use super::scripted::{LIMIT, ScriptedCluster};
+use super::scripted::{ScriptedCluster, TIMEOUT};
 use super::topics::{code_of, create, produce_filler, ready_leader};
 
 const BROKERS: u32 = 3;
 const LIVE: &str = "live";
-const BEHIND: &str = "behind";
+const LAGGING: &str = "behind";
 
 /// The backlog: partitions, batches in each, and bytes in a batch.
 const PARTITIONS: i32 = 64;
@@ -49,11 +49,11 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
     cluster.complete(write_backlog(client.clone(), BATCHES));
     follower.pace.slow_down(SLOWER_BY);
     follower.start(world);
-    assert!(world.run_until(LIMIT, || is_in_sync(leader, LIVE)));
+    assert!(world.run_until(TIMEOUT, || is_in_sync(leader, LIVE)));
 
-    let (lacking, mut live_batches) = (records(leader) - records(follower), 0);
+    let (lag, mut live_batches) = (records(leader) - records(follower), 0);
     assert!(
-        lacking > records(leader) / 2,
+        lag > records(leader) / 2,
         "the live partition rejoined late"
     );
     while records(follower) < records(leader) {
@@ -63,11 +63,11 @@ pub fn bytes_per_live_batch(seed: u64) -> u64 {
             is_in_sync(leader, LIVE),
             "the live partition lost a replica"
         );
-        assert!(world.age() < LIMIT, "the follower does not catch up");
+        assert!(world.age() < TIMEOUT, "the follower does not catch up");
     }
-    assert!(world.run_until(LIMIT, || is_in_sync(leader, BEHIND)));
+    assert!(world.run_until(TIMEOUT, || is_in_sync(leader, LAGGING)));
     // Each partition starts with one small record.
-    lacking * BATCHES / (BATCHES + 1) * BATCH_LEN as u64 / live_batches
+    lag * BATCHES / (BATCHES + 1) * BATCH_LEN as u64 / live_batches
 }
 
 /// Returns the number of backlog batches that a leader starts to read while no read completes.
@@ -94,7 +94,7 @@ pub fn concurrent_reads(seed: u64) -> u64 {
     follower.start(world);
     // The disk counts a read when it starts.
     let mut started = 0;
-    let has_started = world.run_until(LIMIT, || {
+    let has_started = world.run_until(TIMEOUT, || {
         started = leader.pace.take_read_bytes();
         started >= BATCH_LEN as u64
     });
@@ -104,7 +104,7 @@ pub fn concurrent_reads(seed: u64) -> u64 {
     started += leader.pace.take_read_bytes();
     leader.pace.hang(false);
 
-    assert!(world.run_until(LIMIT, || records(follower) == records(leader)));
+    assert!(world.run_until(TIMEOUT, || records(follower) == records(leader)));
     started / BATCH_LEN as u64
 }
 
@@ -117,7 +117,7 @@ fn is_in_sync(machine: &Machine, topic: &str) -> bool {
 
 /// Returns the number of backlog records that are durable on a machine.
 fn records(machine: &Machine) -> u64 {
-    let replicas = machine.replicas(BEHIND);
+    let replicas = machine.replicas(LAGGING);
     replicas
         .iter()
         .filter_map(|it| Some(it.durable_end?.0))
@@ -126,7 +126,7 @@ fn records(machine: &Machine) -> u64 {
 
 /// Returns a connection to the leader of the live partition.
 async fn create_topics(client: Client) -> Link {
-    for (topic, partitions) in [(BEHIND, PARTITIONS), (LIVE, 1)] {
+    for (topic, partitions) in [(LAGGING, PARTITIONS), (LIVE, 1)] {
         create(&client, topic, partitions, 3, &[]).await;
     }
     ready_leader(&client, LIVE, 0).await
@@ -134,9 +134,9 @@ async fn create_topics(client: Client) -> Link {
 
 async fn write_backlog(client: Client, batches: u64) {
     for partition in 0..PARTITIONS {
-        let mut link = ready_leader(&client, BEHIND, partition).await;
+        let mut link = ready_leader(&client, LAGGING, partition).await;
         for _ in 0..batches {
-            link = produce(link, BEHIND, partition, BATCH_LEN).await;
+            link = produce(link, LAGGING, partition, BATCH_LEN).await;
         }
     }
 }

@@ -42,7 +42,7 @@ pub(super) enum NoResponse {
     /// The connection is lost.
     Lost,
     /// The connection is open, but the response timed out.
-    Silence,
+    TimedOut,
 }
 
 /// A connection to a broker.
@@ -53,7 +53,7 @@ pub(super) struct Link {
     next: i32,
     /// Whether a response timed out. The connection is then unusable, because that response could
     /// be mistaken for the next.
-    is_given_up: bool,
+    has_timed_out: bool,
     name: String,
     to: SocketAddr,
 }
@@ -75,12 +75,12 @@ impl Link {
                 recv,
                 received: BytesMut::new(),
                 next: 0,
-                is_given_up: false,
+                has_timed_out: false,
                 name: name.to_owned(),
                 to,
             })
         };
-        within(RESPONSE_TIMEOUT, connecting).await
+        with_timeout(RESPONSE_TIMEOUT, connecting).await
     }
 
     /// Returns the broker's address.
@@ -90,7 +90,7 @@ impl Link {
 
     /// Sends a request. Requests may be pipelined.
     pub(super) async fn send(&mut self, version: i16, request: &Request) -> Option<()> {
-        if self.is_given_up {
+        if self.has_timed_out {
             return None;
         }
         let header = RequestHeader {
@@ -102,7 +102,7 @@ impl Link {
         self.next += 1;
         let frame = encode_request_contiguous(&header, request)
             .expect("the request can be encoded in its version");
-        within(RESPONSE_TIMEOUT, async {
+        with_timeout(RESPONSE_TIMEOUT, async {
             self.send.write(&frame).await.ok()
         })
         .await
@@ -125,13 +125,13 @@ impl Link {
         version: i16,
         time: Duration,
     ) -> Result<Response, NoResponse> {
-        if self.is_given_up {
+        if self.has_timed_out {
             return Err(NoResponse::Lost);
         }
         let frame = async { Some(self.frame().await.ok_or(NoResponse::Lost)) };
-        let frame = within(time, frame).await;
-        self.is_given_up = frame.is_none();
-        let frame = frame.ok_or(NoResponse::Silence)??;
+        let frame = with_timeout(time, frame).await;
+        self.has_timed_out = frame.is_none();
+        let frame = frame.ok_or(NoResponse::TimedOut)??;
         let decoded = decode_response(api, version, frame);
         Ok(decoded.expect("the response can be decoded").1)
     }
@@ -145,8 +145,8 @@ impl Link {
                     return Some(self.received.split_to(len).freeze());
                 }
             }
-            let more = self.recv.read(READ_LEN).await.ok()??;
-            self.received.extend_from_slice(&more);
+            let chunk = self.recv.read(READ_LEN).await.ok()??;
+            self.received.extend_from_slice(&chunk);
         }
     }
 
@@ -188,12 +188,15 @@ pub(super) enum CoordinatorType {
 }
 
 /// Runs `work` with a timeout.
-pub(super) async fn within<T>(time: Duration, work: impl Future<Output = Option<T>>) -> Option<T> {
-    let over = async {
+pub(super) async fn with_timeout<T>(
+    time: Duration,
+    work: impl Future<Output = Option<T>>,
+) -> Option<T> {
+    let timeout = async {
         sleep(time).await;
         None
     };
-    or(work, over).await
+    or(work, timeout).await
 }
 
 /// Sleeps for a short random backoff before a retry.
@@ -217,31 +220,31 @@ pub(super) struct Client {
     /// The bootstrap addresses, ordered by broker id from 1.
     pub(super) brokers: Vec<SocketAddr>,
     /// The number of those brokers that have ever run. Clients do not know about the others.
-    pub(super) known: Rc<Cell<usize>>,
+    pub(super) known_brokers: Rc<Cell<usize>>,
     pub(super) name: String,
     pub(super) metadata_checker: Rc<MetadataChecker>,
 }
 
 impl Client {
-    /// Returns a client that knows the first `known` machines.
-    pub(super) fn new(name: &str, machines: &[Rc<Machine>], known: usize) -> Self {
+    /// Returns a client that knows the first `known_brokers` machines.
+    pub(super) fn new(name: &str, machines: &[Rc<Machine>], known_brokers: usize) -> Self {
         Self {
             brokers: machines.iter().map(|it| it.kafka()).collect(),
-            known: Rc::new(Cell::new(known)),
+            known_brokers: Rc::new(Cell::new(known_brokers)),
             name: name.to_owned(),
             metadata_checker: Rc::new(MetadataChecker::new(&Rc::default())),
         }
     }
 
     /// Returns a random known broker.
-    pub(super) fn some_broker(&self) -> BrokerId {
-        let count = self.known.get() as u64;
+    pub(super) fn random_broker(&self) -> BrokerId {
+        let count = self.known_brokers.get() as u64;
         BrokerId(u32::try_from(1 + random() % count).unwrap_or(1))
     }
 
     /// Connects to a random known broker.
     pub(super) async fn any(&self) -> Option<Link> {
-        let at = self.some_broker().0 as usize - 1;
+        let at = self.random_broker().0 as usize - 1;
         Link::connect(self.brokers[at], &self.name).await
     }
 
@@ -277,28 +280,28 @@ impl Client {
         tracing::trace!(?metadata, "received metadata");
         let partition = partitions
             .iter()
-            .find(|known| known.partition_index == partition)?;
+            .find(|entry| entry.partition_index == partition)?;
         let leader = metadata
             .brokers
             .iter()
             .find(|broker| broker.node_id == partition.leader_id)?;
-        let link = self.at(&leader.host, leader.port).await?;
+        let link = self.connect_to(&leader.host, leader.port).await?;
         Some((link, partition.leader_epoch))
     }
 
     /// Connects to the coordinator of a group or transactional id, according to a random broker.
-    pub(super) async fn coordinator(&self, what: CoordinatorType, key: &str) -> Option<Link> {
+    pub(super) async fn coordinator(&self, kind: CoordinatorType, key: &str) -> Option<Link> {
         let request = FindCoordinatorRequest {
             key: key.to_owned(),
-            key_type: what as i8,
+            key_type: kind as i8,
             ..FindCoordinatorRequest::default()
         };
         let mut link = self.any().await?;
-        let found = link.call(FIND_COORDINATOR, request).await?;
-        if found.error_code != 0 {
+        let response = link.call(FIND_COORDINATOR, request).await?;
+        if response.error_code != 0 {
             return None;
         }
-        self.at(&found.host, found.port).await
+        self.connect_to(&response.host, response.port).await
     }
 
     /// Connects to a group's coordinator and returns the leader epoch of the single offsets
@@ -309,7 +312,7 @@ impl Client {
         (leader.to() == link.to()).then_some((link, epoch))
     }
 
-    async fn at(&self, host: &str, port: i32) -> Option<Link> {
+    async fn connect_to(&self, host: &str, port: i32) -> Option<Link> {
         let address = host.parse().expect("advertised hosts are IP addresses");
         let port = u16::try_from(port).expect("a port");
         Link::connect(SocketAddr::new(address, port), &self.name).await

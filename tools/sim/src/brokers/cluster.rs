@@ -13,24 +13,24 @@ use super::fault_free;
 use super::faults::Fault;
 use super::fetched::IsolationLevel;
 use super::groups;
-use super::history::{self, CHAOS, Clients, FIRST_NATIVE, History, Reader, is_idempotent};
+use super::history::{self, Clients, FAULT_PHASE, FIRST_NATIVE, History, Reader, is_idempotent};
 use super::native::{NativeConsumer, NativeProducer};
 use super::nemesis::Nemesis;
 use super::operator::Operator;
 use super::producer::Producer;
 use super::profile::Profile;
 use super::replicas;
-use super::setting::{ALONE, ClientContext};
+use super::setting::{ClientContext, UNREPLICATED_TOPIC};
 use super::topics::create;
 use super::transient_topics;
 use crate::trace::{Violation, ensure};
 
 /// The number of long records in a burst when memory is tight: four times a shard's memory.
-const SURGE: u64 = 80;
+const BURST_RECORDS: u64 = 80;
 
 /// Settings for a topic with short retention, whose segments are constantly sealed and deleted
 /// during writes.
-const KEEPS_LITTLE: [(&str, &str); 2] = [("segment.ms", "40"), ("retention.bytes", "8192")];
+const SHORT_RETENTION: [(&str, &str); 2] = [("segment.ms", "40"), ("retention.bytes", "8192")];
 
 /// The time after the last fault within which the cluster must be healthy. Replicas may have to
 /// move first.
@@ -40,17 +40,17 @@ pub(super) const HEAL: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout for creating the additional topics of these histories.
-const SETUP: Duration = Duration::from_secs(30);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the setting for the clients of the unreplicated topic.
-pub(super) fn alone(setting: &ClientContext, profile: Option<Profile>) -> ClientContext {
-    let mut alone = setting.around(ALONE);
+pub(super) fn unreplicated(setting: &ClientContext, profile: Option<Profile>) -> ClientContext {
+    let mut unreplicated = setting.for_topic(UNREPLICATED_TOPIC);
     if profile.is_some_and(|profile| profile.is_overloaded) {
         // With this padding, most writes need a new block.
-        (alone.padding, alone.long_records) = (1_500, Rc::new(Cell::new(u64::MAX)));
-        alone.ledger.deletes(0, u64::MAX);
+        (unreplicated.padding, unreplicated.long_records) = (1_500, Rc::new(Cell::new(u64::MAX)));
+        unreplicated.ledger.deletes(0, u64::MAX);
     }
-    alone
+    unreplicated
 }
 
 impl History {
@@ -70,20 +70,20 @@ impl History {
         let mut readers = self.consume();
         readers.extend(self.consume_natively());
         if profile.has_ambushes {
-            self.set_ambushes(true);
+            self.set_isr_delays(true);
             // Restart a broker so that a replica has to rejoin the ISR.
             nemesis.inject_into_random(&self.world, Fault::Restart);
         }
-        let chaos_ends = self.world.age() + CHAOS;
+        let chaos_ends = self.world.age() + FAULT_PHASE;
         while self.world.age() < chaos_ends {
-            let next = Duration::from_millis(random.u64(..profile.fault_every_ms));
-            self.lie_in_wait(self.world.age() + next, nemesis, random)?;
+            let next = Duration::from_millis(random.u64(..profile.max_fault_interval_ms));
+            self.advance_with_triggers(self.world.age() + next, nemesis, random)?;
             nemesis.inject_fault(&self.world);
-            if profile.is_tight && random.u8(..4) == 0 {
-                self.setting.long_records.set(SURGE);
+            if profile.has_low_memory && random.u8(..4) == 0 {
+                self.setting.long_records.set(BURST_RECORDS);
             }
         }
-        self.set_ambushes(false);
+        self.set_isr_delays(false);
         // Inject this fault last, so that no later fault accidentally repairs what a broker leaves
         // undone.
         if random.u8(..4) == 0 {
@@ -94,7 +94,7 @@ impl History {
 
     /// Advances time to `until`, injecting faults at the trigger points that clients and brokers
     /// reach.
-    pub(super) fn lie_in_wait(
+    pub(super) fn advance_with_triggers(
         &self,
         until: Duration,
         nemesis: &mut Nemesis,
@@ -103,13 +103,13 @@ impl History {
         let (world, fault_target) = (&self.world, &self.setting.fault_target);
         while world.age() < until {
             let is_time = || fault_target.get().is_some() || world.has_fault_point_hit();
-            self.pass_until(history::CHECK_INTERVAL, is_time)?;
+            self.advance_until(history::CHECK_INTERVAL, is_time)?;
             nemesis.heal_due(world);
             if let Some(broker) = fault_target.take() {
                 nemesis.inject_at(world, broker);
             }
             while let Some(fault_point) = world.take_fault_point_hit() {
-                self.ambush(fault_point, nemesis, random);
+                self.inject_isr_fault(fault_point, nemesis, random);
             }
         }
         Ok(())
@@ -121,39 +121,41 @@ impl History {
         let prepared = self.client(async move {
             let client = &setting.client;
             let settings: &[_] = if profile.is_overloaded {
-                &KEEPS_LITTLE
+                &SHORT_RETENTION
             } else {
                 &[]
             };
-            create(client, ALONE, 1, 1, settings).await;
+            create(client, UNREPLICATED_TOPIC, 1, 1, settings).await;
             // The first FindCoordinator request creates the offsets topic.
             let group = CoordinatorType::Group;
             while client.coordinator(group, "any").await.is_none() {
                 pause().await;
             }
             if profile.deletes_cached {
-                fault_free::delete_at_once(setting.clone()).await;
+                fault_free::delete_cached_records(setting.clone()).await;
             }
-            if profile.is_tight {
+            if profile.has_low_memory {
                 fault_free::flood(setting.clone()).await;
             }
             loop {
-                let known = client.metadata(setting.topic).await;
-                if let Some(known) = known.and_then(|mut known| known.topics.pop())
-                    && known.error_code == 0
-                    && let Some((alone, _)) = client.leader(ALONE, 0).await
+                let metadata = client.metadata(setting.topic).await;
+                if let Some(metadata) = metadata.and_then(|mut metadata| metadata.topics.pop())
+                    && metadata.error_code == 0
+                    && let Some((unreplicated_leader, _)) =
+                        client.leader(UNREPLICATED_TOPIC, 0).await
                 {
-                    break (known.topic_id, alone.to());
+                    break (metadata.topic_id, unreplicated_leader.to());
                 }
                 pause().await;
             }
         });
-        let end = self.world.age() + SETUP;
-        let (topic, alone) = self.wait_for(&prepared, end, "the cluster is not prepared")?;
-        nemesis.widen(topic, &self.setting.ledger);
+        let end = self.world.age() + SETUP_TIMEOUT;
+        let (topic, unreplicated_leader) =
+            self.wait_for(&prepared, end, "the cluster is not prepared")?;
+        nemesis.add_cluster_faults(topic, &self.setting.ledger);
         nemesis.slow_down_disks(profile.slow_disks);
         if profile.is_overloaded {
-            nemesis.overload_broker(&self.world, alone);
+            nemesis.overload_broker(&self.world, unreplicated_leader);
         }
         Ok(())
     }
@@ -170,7 +172,7 @@ impl History {
                 return Ok(done);
             }
             ensure!(self.world.age() < end, "{or} after {end:?}");
-            self.pass(history::CHECK_INTERVAL)?;
+            self.advance(history::CHECK_INTERVAL)?;
         }
     }
 
@@ -187,25 +189,25 @@ impl History {
     /// that will finish.
     fn change_cluster(&self, profile: Profile) -> Vec<Outcome<()>> {
         for protocol in groups::members() {
-            self.client(groups::live(self.setting.clone(), protocol));
+            self.client(groups::run_members(self.setting.clone(), protocol));
         }
         let operator = Operator {
             setting: self.setting.clone(),
-            leaving: None,
+            decommissioning: None,
         };
         let mut working = vec![self.client(operator.run())];
         // Use several producers, so that one is rejected while another continues.
         let producers = if profile.is_overloaded { 6 } else { 1 };
         for number in 1..=producers {
-            let alone = Producer {
-                setting: self.alone.clone(),
+            let unreplicated = Producer {
+                setting: self.unreplicated.clone(),
                 number,
                 partition: 0,
                 is_idempotent: is_idempotent(number),
             };
-            working.push(self.client(alone.run()));
+            working.push(self.client(unreplicated.run()));
         }
-        if profile.has_passing_topics {
+        if profile.has_transient_topics {
             working.push(self.client(transient_topics::create_and_delete(self.setting.clone())));
         }
         working
@@ -242,9 +244,9 @@ impl History {
                 ledger: Rc::clone(&self.setting.ledger),
             }
         };
-        let natives = (0..self.setting.partitions).map(consumer);
-        let alone = self.read(&self.alone, 0, IsolationLevel::All);
-        natives.chain([alone]).collect()
+        let native_consumers = (0..self.setting.partitions).map(consumer);
+        let unreplicated = self.read(&self.unreplicated, 0, IsolationLevel::All);
+        native_consumers.chain([unreplicated]).collect()
     }
 
     /// Advances time until the cluster reaches the state that the operator requested, then checks
@@ -261,19 +263,19 @@ impl History {
                 let _ = client.compare().await;
                 client.describe().await
             });
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
             let Self { setting, .. } = self;
             let missing = match pending.take().flatten() {
                 _ if self.machines.iter().any(|it| it.is_stopping()) => {
                     Some("a broker has not stopped".to_owned())
                 }
-                Some(cluster) => setting.quorum_requests.missing(&cluster),
+                Some(cluster) => setting.quorum_requests.discrepancy(&cluster),
                 None => Some("no broker describes the cluster".to_owned()),
             };
             let in_groups = || {
                 setting
                     .groups
-                    .missing(setting.partitions, setting.age.get())
+                    .discrepancy(setting.partitions, setting.age.get())
             };
             let Some(missing) = missing.or_else(in_groups) else {
                 break;
@@ -287,14 +289,14 @@ impl History {
         self.setting
             .groups
             .check(&self.setting.client.metadata_checker)?;
-        let read = self.client(replicas::read_kept(self.setting.clone()));
+        let read = self.client(replicas::read_retained(self.setting.clone()));
         while !read.has_result() {
             nemesis.heal_due(&self.world);
             ensure!(
                 self.world.age() < end,
                 "a replica does not serve all committed records"
             );
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
             // A scheduled disk failure can occur this late.
             self.restart_failed(nemesis)?;
         }

@@ -43,14 +43,14 @@ impl Committer {
         let ledger = &self.setting.ledger;
         loop {
             let request = requests::offset_fetch(&self.group, TOPIC, 1);
-            let Some(found) = link.call(OFFSET_FETCH, request).await else {
+            let Some(response) = link.call(OFFSET_FETCH, request).await else {
                 return false;
             };
-            let fetched = found
+            let fetched = response
                 .topics
                 .first()
                 .and_then(|topic| topic.partitions.first());
-            if let (0, Some(fetched)) = (found.error_code, fetched)
+            if let (0, Some(fetched)) = (response.error_code, fetched)
                 && fetched.error_code == 0
             {
                 ledger.found(&self.group, fetched.committed_offset);

@@ -134,14 +134,14 @@ impl Consumer {
             }
         };
         // A restarted replica can report a lower high watermark than the partition has reached.
-        let reached = setting.ledger.committed_end(*partition);
-        for taken in &fetched.records {
-            setting.ledger.read(*partition, taken.offset, taken.sent);
+        let committed_end = setting.ledger.committed_end(*partition);
+        for record in &fetched.records {
+            setting.ledger.read(*partition, record.offset, record.sent);
         }
         setting.note(setting.transactions.take(
             *partition,
             self.view,
-            position.high_watermark.max(reached),
+            position.high_watermark.max(committed_end),
             &fetched,
         ));
         position.next = fetched.next;

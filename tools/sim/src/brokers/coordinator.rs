@@ -14,17 +14,17 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Sends requests to the coordinator of one group or transactional id.
 pub(super) struct Coordinator {
     client: Client,
-    what: CoordinatorType,
+    kind: CoordinatorType,
     /// The group, or the transactional id.
     key: String,
     link: Option<Link>,
 }
 
 impl Coordinator {
-    pub(super) fn new(client: &Client, what: CoordinatorType, key: &str) -> Self {
+    pub(super) fn new(client: &Client, kind: CoordinatorType, key: &str) -> Self {
         Self {
             client: client.clone(),
-            what,
+            kind,
             key: key.to_owned(),
             link: None,
         }
@@ -48,7 +48,7 @@ impl Coordinator {
             );
             match (response, code) {
                 (Some(response), Some(code)) if !code.is_retriable() => return (response, code),
-                (_, Some(code)) if is_there(code) => {}
+                (_, Some(code)) if can_retry_same_coordinator(code) => {}
                 _ => self.forget(),
             }
             pause().await;
@@ -76,7 +76,7 @@ impl Coordinator {
 
     async fn link(&mut self) -> Option<&mut Link> {
         if self.link.is_none() {
-            self.link = self.client.coordinator(self.what, &self.key).await;
+            self.link = self.client.coordinator(self.kind, &self.key).await;
         }
         self.link.as_mut()
     }
@@ -88,7 +88,7 @@ impl Coordinator {
 }
 
 /// Whether a request that failed with this code can be retried on the same coordinator.
-fn is_there(code: ErrorCode) -> bool {
+fn can_retry_same_coordinator(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::ConcurrentTransactions

@@ -131,8 +131,8 @@ struct Consumer {
 impl Consumer {
     async fn send(&mut self, partitions: i32, mode: FetchMode) {
         let (session_id, epoch) = self.session;
-        let named = if session_id == 0 { partitions } else { 1 };
-        let offsets = (0..named).map(|it| (it, if it == 0 { self.offset } else { 0 }));
+        let listed_partitions = if session_id == 0 { partitions } else { 1 };
+        let offsets = (0..listed_partitions).map(|it| (it, if it == 0 { self.offset } else { 0 }));
         let request = FetchRequest {
             session_id,
             session_epoch: if mode == FetchMode::Session {

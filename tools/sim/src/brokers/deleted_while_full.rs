@@ -11,7 +11,7 @@ use super::topics::{create, produce_filler, ready_leader, try_delete};
 
 const BROKERS: u32 = 3;
 const TOPICS: u32 = 40;
-const KEPT: &str = "kept";
+const RETAINED_TOPIC: &str = "kept";
 
 /// Returns the size of another topic's ISR, half a minute after the disk has room again.
 #[must_use]
@@ -19,7 +19,7 @@ pub fn run(seed: u64) -> Option<usize> {
     let cluster = ScriptedCluster::start("deleting", seed, BROKERS, 1, LITTLE_MEMORY);
     let (client, disk) = (cluster.client.clone(), cluster.machines[0].disk());
     cluster.complete_within(Duration::from_secs(600), async move {
-        create(&client, KEPT, 1, 3, &[]).await;
+        create(&client, RETAINED_TOPIC, 1, 3, &[]).await;
         for name in (0..TOPICS).map(|number| format!("deleted-{number}")) {
             create(&client, &name, 1, 3, &[]).await;
             let mut link = ready_leader(&client, &name, 0).await;
@@ -35,7 +35,7 @@ pub fn run(seed: u64) -> Option<usize> {
             disk.set_capacity(None);
         }
         sleep(Duration::from_secs(30)).await;
-        let topic = client.metadata(KEPT).await?.topics.pop()?;
+        let topic = client.metadata(RETAINED_TOPIC).await?.topics.pop()?;
         Some(topic.partitions.first()?.isr_nodes.len())
     })
 }

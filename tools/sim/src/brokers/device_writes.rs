@@ -23,7 +23,7 @@ const PERIOD: Duration = Duration::from_millis(20);
 
 /// The time for the logs to open and for `journal = "auto"` to decide, and the counted time.
 const WARM_UP: Duration = Duration::from_millis(2_500);
-const COUNTED: Duration = Duration::from_secs(2);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(2);
 
 /// Producers that send batches of one 1 KiB record to random partitions, with `acks=all`.
 #[derive(Clone, Copy, Debug)]
@@ -104,13 +104,13 @@ impl KeyedLoad {
         machine.pace.take_totals();
         responses.count.take();
         responses.waited.take();
-        sleep(COUNTED).await;
+        sleep(MEASUREMENT_TIME).await;
         let totals = machine.pace.take_totals();
         let records = u64::from(responses.count.get() * self.batches);
         DeviceUse {
-            records: records / COUNTED.as_secs(),
-            writes: totals.writes / COUNTED.as_secs(),
-            journal_writes: totals.journal_writes / COUNTED.as_secs(),
+            records: records / MEASUREMENT_TIME.as_secs(),
+            writes: totals.writes / MEASUREMENT_TIME.as_secs(),
+            journal_writes: totals.journal_writes / MEASUREMENT_TIME.as_secs(),
             amplification: totals.bytes as f64 / (records * RECORD_LEN as u64) as f64,
             latency: responses.waited.get() / responses.count.get(),
         }

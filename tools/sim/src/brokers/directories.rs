@@ -111,7 +111,7 @@ impl Trial {
             let before = cluster.report(&producers).await;
             self.begin_fault(&cluster);
             sleep(self.duration).await;
-            let during = cluster.report(&producers).await;
+            let during_fault = cluster.report(&producers).await;
             let (disk, pace) = &cluster.disks[1];
             disk.set_capacity(None);
             pace.hang(false);
@@ -119,7 +119,7 @@ impl Trial {
             sleep(Duration::from_secs(9)).await;
             cluster.report(&producers).await;
             sleep(Duration::from_secs(1)).await;
-            [before, during, cluster.report(&producers).await]
+            [before, during_fault, cluster.report(&producers).await]
         })
     }
 
@@ -150,7 +150,7 @@ impl Trial {
 #[must_use]
 pub fn throughput(directories: usize, rate: u32) -> u64 {
     const LEN: usize = 256 << 10;
-    const COUNTED: Duration = Duration::from_secs(2);
+    const MEASUREMENT_TIME: Duration = Duration::from_secs(2);
     simulate(1, 1, directories, "16MiB", async move |cluster| {
         cluster
             .disks
@@ -159,10 +159,10 @@ pub fn throughput(directories: usize, rate: u32) -> u64 {
         let produce = |partition| cluster.produce(partition, LEN, Duration::ZERO, u64::MAX);
         let producers: Vec<_> = (0..PARTITIONS).map(produce).collect();
         let batches = || producers.iter().map(|it| it.borrow().batches).sum::<u64>();
-        sleep(COUNTED).await;
+        sleep(MEASUREMENT_TIME).await;
         let before = batches();
-        sleep(COUNTED).await;
-        (batches() - before) * LEN as u64 / COUNTED.as_secs()
+        sleep(MEASUREMENT_TIME).await;
+        (batches() - before) * LEN as u64 / MEASUREMENT_TIME.as_secs()
     })
 }
 
@@ -175,9 +175,9 @@ fn simulate<T: 'static>(
     test: impl AsyncFnOnce(Cluster) -> T + 'static,
 ) -> T {
     let world = World::new(seed);
-    let further: String = (1..directories).map(|it| format!(",/disk{it}")).collect();
+    let extra_dirs: String = (1..directories).map(|it| format!(",/disk{it}")).collect();
     let settings = format!(
-        "data.dirs = \"/data{further}\"\nlog.dir.failure.timeout.ms = 8000\n\
+        "data.dirs = \"/data{extra_dirs}\"\nlog.dir.failure.timeout.ms = 8000\n\
          offsets.topic.num.partitions = 8\nlog.retention.check.interval.ms = 1000\n\
          shard.memory.bytes = \"{memory}\"\nmessage.max.bytes = \"512KiB\""
     );
@@ -188,11 +188,11 @@ fn simulate<T: 'static>(
         let created = block_on(disk.create_dir_all(format!("/disk{index}").as_ref()));
         created.expect("the disk has no fault yet");
     }
-    let further = disks[1..]
+    let extra_dirs = disks[1..]
         .iter()
         .cloned()
         .map(|(disk, pace)| ShardDisk::Memory(disk, pace));
-    machines[0].further_disks.replace(further.collect());
+    machines[0].further_disks.replace(extra_dirs.collect());
     machines[0]
         .response_memory
         .set(Some(ByteSize(RESPONSE_MEMORY)));

@@ -47,8 +47,10 @@ impl ElectabilityChecker {
                         .durable_end
                         .map(|end| (machine.id, partition, end.0)),
                 );
-                let known = newest.get(&partition).map(|known| known.partition_epoch);
-                if known < Some(state.partition_epoch) {
+                let current = newest
+                    .get(&partition)
+                    .map(|current| current.partition_epoch);
+                if current < Some(state.partition_epoch) {
                     newest.insert(partition, state);
                 }
             }

@@ -17,7 +17,7 @@ const DELETE_RECORDS: i16 = 2;
 const FLOOD: (usize, usize) = (24, 64 << 10);
 
 /// Writes to a topic with `write.caching` and immediately deletes the records.
-pub(super) async fn delete_at_once(setting: ClientContext) {
+pub(super) async fn delete_cached_records(setting: ClientContext) {
     const NAME: &str = "cached";
     create(&setting.client, NAME, 1, 1, &[("write.caching", "true")]).await;
     let mut link = ready_leader(&setting.client, NAME, 0).await;
@@ -55,8 +55,12 @@ pub(super) async fn flood(setting: ClientContext) {
     let first = ready_leader(client, NAME, 0).await;
     let second = ready_leader(client, NAME, 1).await;
     let third = ready_leader(client, NAME, 2).await;
-    let pour = async |link, partition| setting.note(pour(link, NAME, partition).await);
-    zip(pour(first, 0), zip(pour(second, 1), pour(third, 2))).await;
+    let flood_partition = async |link, partition| setting.note(pour(link, NAME, partition).await);
+    zip(
+        flood_partition(first, 0),
+        zip(flood_partition(second, 1), flood_partition(third, 2)),
+    )
+    .await;
     retry(async || try_delete(client, NAME).await).await;
 }
 

@@ -62,7 +62,7 @@ pub enum Fault {
     /// A broker is decommissioned, and other brokers take over its replicas.
     Decommission,
     /// A broker without replicas is unregistered and returns as a new broker.
-    StruckOff,
+    Unregistered,
     /// Records are deleted at the start of a log.
     Deletion,
     /// A group member disappears without leaving the group.
@@ -104,8 +104,8 @@ impl Faults {
 impl fmt::Display for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (fault, count)) in self.0.iter().enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{fault:?} {count}")?;
+            let separator = if at == 0 { "" } else { ", " };
+            write!(f, "{separator}{fault:?} {count}")?;
         }
         Ok(())
     }

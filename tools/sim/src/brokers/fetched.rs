@@ -15,7 +15,7 @@ use crate::trace::{Violation, ensure};
 pub(super) const FETCH: i16 = 11;
 
 /// The decompression limit in bytes.
-const MAX_UNPACKED: usize = 16 << 20;
+const MAX_DECOMPRESSED_LEN: usize = 16 << 20;
 
 /// The type of an abort marker, as found in its record's key.
 const ABORT: &[u8] = &[0, 0];
@@ -93,7 +93,7 @@ impl Fetched {
         from: u64,
         view: IsolationLevel,
     ) -> Result<Self, Violation> {
-        let mut dropping = AbortedProducers::new(&data, view)?;
+        let mut aborted_producers = AbortedProducers::new(&data, view)?;
         let mut rest: Bytes = data.records.into_bytes();
         let mut scratch = Decompressor::new();
         let mut fetched = Self {
@@ -112,18 +112,19 @@ impl Fetched {
                 fetched.next
             );
             fetched.next = end;
-            dropping.reach(end);
+            aborted_producers.reach(end);
             let records = batch
-                .records(&mut scratch, MAX_UNPACKED)
+                .records(&mut scratch, MAX_DECOMPRESSED_LEN)
                 .expect("the batch can be decompressed");
             for record in records {
                 let record = record.expect("the broker returns valid records");
                 if header.attributes.is_control() {
                     fetched.markers.push((base, producer_id));
-                    dropping.end(producer_id, record.key);
+                    aborted_producers.end(producer_id, record.key);
                     continue;
                 }
-                let is_dropped = header.attributes.is_transactional() && dropping.has(producer_id);
+                let is_dropped =
+                    header.attributes.is_transactional() && aborted_producers.has(producer_id);
                 if record.offset.0 < from || is_dropped {
                     continue;
                 }
@@ -142,7 +143,7 @@ impl Fetched {
 /// Tracks the producers whose records are aborted at the current point in a response.
 struct AbortedProducers {
     /// The aborted transactions not yet reached, as first offset and producer id.
-    ahead: VecDeque<(u64, i64)>,
+    pending: VecDeque<(u64, i64)>,
     producers: BTreeSet<i64>,
 }
 
@@ -154,25 +155,25 @@ impl AbortedProducers {
             "a consumer at {view:?} received a list of aborted transactions: {listed:?}"
         );
         let listed = listed.into_iter().flatten();
-        let ahead: VecDeque<(u64, i64)> = listed
-            .map(|one| {
-                let first = u64::try_from(one.first_offset).unwrap_or(0);
-                (first, one.producer_id)
+        let pending: VecDeque<(u64, i64)> = listed
+            .map(|aborted| {
+                let first = u64::try_from(aborted.first_offset).unwrap_or(0);
+                (first, aborted.producer_id)
             })
             .collect();
         ensure!(
-            ahead.iter().is_sorted_by_key(|(first, _)| *first),
-            "aborted transactions are out of order: {ahead:?}"
+            pending.iter().is_sorted_by_key(|(first, _)| *first),
+            "aborted transactions are out of order: {pending:?}"
         );
         Ok(Self {
-            ahead,
+            pending,
             producers: BTreeSet::new(),
         })
     }
 
     /// Advances to a batch that ends at `end`.
     fn reach(&mut self, end: u64) {
-        while let Some((_, producer)) = self.ahead.pop_front_if(|(first, _)| *first < end) {
+        while let Some((_, producer)) = self.pending.pop_front_if(|(first, _)| *first < end) {
             self.producers.insert(producer);
         }
     }

@@ -34,20 +34,20 @@ use super::transactor::{Flow, Transactor};
 use super::transient_topics;
 use super::watcher::Watcher;
 use crate::Failure;
-use crate::runner::caught;
+use crate::runner::catch_failure;
 use crate::trace::{Violation, ensure};
 
 /// The timeout for the cluster to start and create its topic.
-const SETUP: Duration = Duration::from_secs(30);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The fault-free time before the first fault.
 const FAULT_FREE_TIME: Duration = Duration::from_secs(1);
 
 /// The duration of the fault phase.
-pub(super) const CHAOS: Duration = Duration::from_secs(8);
+pub(super) const FAULT_PHASE: Duration = Duration::from_secs(8);
 
 /// The maximum interval between faults, in milliseconds.
-const FAULT_EVERY: u64 = 900;
+const MAX_FAULT_INTERVAL_MS: u64 = 900;
 
 /// The time after the last fault within which the cluster must be healthy.
 pub(super) const HEAL: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ pub(super) const CLIENTS: u32 = 1000;
 const TRANSACTORS: u32 = 4;
 
 /// Makes brokers check for compaction frequently.
-const COMPACTS_SOON: &str = "log.retention.check.interval.ms = 500\n";
+const FREQUENT_COMPACTION: &str = "log.retention.check.interval.ms = 500\n";
 
 /// The client workload of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ pub struct Summary {
 /// # Errors
 /// [`Failure`] with the first violation, or the message of a panic.
 pub fn run_history(load: Load, seed: u64) -> Result<Summary, Box<Failure>> {
-    caught(seed, &Rc::default(), |seed, _| History::run(load, seed))
+    catch_failure(seed, &Rc::default(), |seed, _| History::run(load, seed))
 }
 
 /// A handle to a consumer of one partition.
@@ -141,7 +141,7 @@ impl fmt::Debug for Reader {
 impl Reader {
     /// Whether the consumer has not reached the high watermark. An open transaction keeps a
     /// `read_committed` consumer behind.
-    fn is_behind(&self) -> bool {
+    fn is_lagging(&self) -> bool {
         let Position {
             next,
             high_watermark,
@@ -176,9 +176,9 @@ pub(super) struct History {
     /// The bucket of a history with tiered storage.
     remote: Option<RemoteTier>,
     /// The number of faults injected into replicas that were about to join the ISR.
-    pub(super) ambushed: Cell<usize>,
+    pub(super) isr_faults: Cell<usize>,
     /// The setting for the clients of the unreplicated topic, if there is one.
-    pub(super) alone: ClientContext,
+    pub(super) unreplicated: ClientContext,
     /// The process id of the most recent client.
     clients: Rc<Cell<u32>>,
 }
@@ -200,13 +200,13 @@ impl History {
             true => 2 + (shards + id as u8) % 3,
             false => shards,
         };
-        let profile = (load == Load::Cluster).then(|| Profile::draw(&mut random));
+        let profile = (load == Load::Cluster).then(|| Profile::random(&mut random));
         let of_three = |memory| {
             format!("shard.memory.bytes = \"{memory}\"\noffsets.topic.num.partitions = 2\n")
         };
         let (mut settings, padding, long_records) = match profile {
-            Some(profile) => (profile.settings(), profile::LONG, 0),
-            None if load == Load::Stalls => (of_three("8MiB") + COMPACTS_SOON, 0, 0),
+            Some(profile) => (profile.settings(), profile::LONG_RECORD_PADDING, 0),
+            None if load == Load::Stalls => (of_three("8MiB") + FREQUENT_COMPACTION, 0, 0),
             None if load == Load::Queues => (of_three("8MiB") + &queues::settings(seed), 0, 0),
             None if damages_disk => (of_three("8MiB") + damage::SETTINGS, 0, 0),
             // Some histories combine little memory with large records.
@@ -241,7 +241,7 @@ impl History {
         let setting = ClientContext {
             client: Client {
                 brokers: machines.iter().map(|machine| machine.kafka()).collect(),
-                known: Rc::new(Cell::new(voters as usize)),
+                known_brokers: Rc::new(Cell::new(voters as usize)),
                 name: "sim".to_owned(),
                 metadata_checker: Rc::new(MetadataChecker::new(&age)),
             },
@@ -255,12 +255,12 @@ impl History {
             partitions: PARTITIONS,
             is_quiet: Rc::default(),
             fault_target: Rc::default(),
-            strikes_coordinators: profile.is_some_and(|it| it.strikes_coordinators),
+            has_coordinator_faults: profile.is_some_and(|it| it.has_coordinator_faults),
             padding,
             final_fetch_wait: Duration::from_millis(if is_tiered { 500 } else { 0 }),
             long_records: Rc::new(Cell::new(long_records)),
             // With transactions, the plain producers only provide background load.
-            longest_pause_ms: match load {
+            max_pause_ms: match load {
                 Load::Records | Load::Stalls | Load::Queues => 15,
                 Load::Cluster => 40,
                 Load::Damage => 150,
@@ -278,8 +278,8 @@ impl History {
             machines,
             profile,
             electability: ElectabilityChecker::default(),
-            ambushed: Cell::default(),
-            alone: cluster::alone(&setting, profile),
+            isr_faults: Cell::default(),
+            unreplicated: cluster::unreplicated(&setting, profile),
             setting,
             clients,
         };
@@ -288,7 +288,7 @@ impl History {
         }
         history.set_up()?;
         if load != Load::Stalls {
-            return history.pass_through(nemesis, &mut random);
+            return history.run_phases(nemesis, &mut random);
         }
         Ok(Summary {
             acknowledged: history.try_one_fault(seed, &mut random)?,
@@ -324,13 +324,13 @@ impl History {
         self.world.start(process, ShardId(0), client)
     }
 
-    fn pass_through(
+    fn run_phases(
         &self,
         mut nemesis: Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Summary, Violation> {
         if let Some(remote) = &self.remote {
-            self.client(tiering::disturb(
+            self.client(tiering::inject_faults(
                 remote.bucket.clone(),
                 self.setting.clone(),
             ));
@@ -360,30 +360,30 @@ impl History {
                 .iter()
                 .filter(|outcome| !outcome.has_result())
                 .count();
-            let behind = readers.iter().filter(|reader| reader.is_behind());
-            let behind: Vec<_> = behind.collect();
-            if at_work == 0 && behind.is_empty() {
+            let lagging = readers.iter().filter(|reader| reader.is_lagging());
+            let lagging: Vec<_> = lagging.collect();
+            if at_work == 0 && lagging.is_empty() {
                 break;
             }
             ensure!(
                 self.world.age() < end,
                 "{heal:?} after the last fault, {at_work} clients have not finished, and these \
-                 are lagging: {behind:?}"
+                 are lagging: {lagging:?}"
             );
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
             if self.world.age() + heal / 2 > end {
                 self.restart_failed(&mut nemesis)?;
             }
         }
         self.wait_for_replicas(&mut nemesis, end)?;
         // Consumers may have reached the end before the last record was acknowledged.
-        while readers.iter().any(Reader::is_behind) {
+        while readers.iter().any(Reader::is_lagging) {
             ensure!(
                 self.world.age() < end,
                 "{heal:?} after the last fault there are still records that cannot be read: {readers:?}"
             );
             nemesis.heal_due(&self.world);
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
         }
         for reader in readers
             .iter()
@@ -399,7 +399,7 @@ impl History {
         match self.load {
             Load::Records | Load::Stalls | Load::Queues => {}
             Load::Damage => {
-                let read = self.client(replicas::read_kept(self.setting.clone()));
+                let read = self.client(replicas::read_retained(self.setting.clone()));
                 self.wait_for(&read, end, "a replica does not serve all committed records")?;
             }
             Load::Transactions | Load::Tiering => {
@@ -409,13 +409,13 @@ impl History {
             Load::Cluster => {
                 self.wait_for_cluster(&mut nemesis, end)?;
                 let topics = self.topics(end)?;
-                self.check_silence()?;
+                self.check_idle()?;
                 for machine in self.machines.iter().filter(|machine| machine.is_up()) {
                     transient_topics::check_files(machine, &topics)?;
                 }
             }
         }
-        let (acknowledged, read, commits) = self.setting.ledger.sums();
+        let (acknowledged, read, commits) = self.setting.ledger.totals();
         Ok(Summary {
             hash: self.world.trace(),
             time: self.world.age(),
@@ -436,24 +436,25 @@ impl History {
     ) -> Result<Clients, Violation> {
         let has_transactions = !matches!(self.load, Load::Records | Load::Damage);
         if self.load == Load::Records {
-            self.client(fault_free::delete_at_once(self.setting.clone()));
+            self.client(fault_free::delete_cached_records(self.setting.clone()));
         }
-        self.pass(FAULT_FREE_TIME)?;
+        self.advance(FAULT_FREE_TIME)?;
         let mut working = self.produce(random);
         let readers = self.consume();
-        let (more, check) = match has_transactions {
+        let (extra_tasks, check) = match has_transactions {
             true => (self.transact(), SHORT_CHECK_INTERVAL),
             false => (self.commit(), CHECK_INTERVAL),
         };
-        working.extend(more);
+        working.extend(extra_tasks);
         if self.damages_disk {
             return self.damage_disk(random).map(|()| (working, readers));
         }
-        let chaos_ends = self.world.age() + CHAOS;
+        let chaos_ends = self.world.age() + FAULT_PHASE;
         while self.world.age() < chaos_ends {
-            let next = self.world.age() + Duration::from_millis(random.u64(..FAULT_EVERY));
+            let next =
+                self.world.age() + Duration::from_millis(random.u64(..MAX_FAULT_INTERVAL_MS));
             while self.world.age() < next {
-                self.pass(check)?;
+                self.advance(check)?;
                 nemesis.heal_due(&self.world);
                 if let Some(broker) = self.setting.fault_target.take() {
                     nemesis.inject_at(&self.world, broker);
@@ -540,7 +541,7 @@ impl History {
     /// Starts the transactional producers, and a client that samples all replicas.
     fn transact(&self) -> Vec<Outcome<()>> {
         self.client(replicas::sample(self.setting.clone(), PARTITIONS));
-        let all = (0..TRANSACTORS).map(|at| {
+        let transactors = (0..TRANSACTORS).map(|at| {
             let flow = match at.is_multiple_of(2) {
                 true => Flow::Tv1,
                 false => Flow::Tv2,
@@ -549,7 +550,7 @@ impl History {
             let transactor = Transactor::new(&self.setting, PARTITIONS, number, flow);
             self.client(transactor.run())
         });
-        all.collect()
+        transactors.collect()
     }
 
     /// Reads and checks all committed records from every replica.
@@ -566,7 +567,7 @@ impl History {
                 self.world.age() < end,
                 "a replica does not serve all committed records"
             );
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
         }
         Ok(())
     }
@@ -579,7 +580,7 @@ impl History {
             Some((Rc::clone(machine), checks))
         };
         let checks: Vec<_> = self.machines.iter().filter_map(needs_restart).collect();
-        self.pass(CHECK_INTERVAL)?;
+        self.advance(CHECK_INTERVAL)?;
         for (machine, checks) in checks {
             if checks.take() == Some(true) {
                 nemesis.restart(&self.world, &machine);
@@ -599,9 +600,10 @@ impl History {
             let client = self.setting.client.clone();
             let pending = self.client(async move { client.metadata(TOPIC).await });
             // The last read may predate the last acknowledgement.
-            self.pass(Duration::from_secs(1))?;
-            let known = pending.take().flatten();
-            let partitions = known.and_then(|mut known| Some(known.topics.pop()?.partitions));
+            self.advance(Duration::from_secs(1))?;
+            let metadata = pending.take().flatten();
+            let partitions =
+                metadata.and_then(|mut metadata| Some(metadata.topics.pop()?.partitions));
             let missing = partitions.map(|partitions| {
                 let missing = partitions
                     .iter()
@@ -623,34 +625,34 @@ impl History {
 
     fn check(&self) -> Result<(), Violation> {
         let metadata_violation = self.setting.client.metadata_checker.violation();
-        let ledgers = [&self.setting.ledger, &self.alone.ledger];
+        let ledgers = [&self.setting.ledger, &self.unreplicated.ledger];
         let violation = ledgers.into_iter().find_map(|ledger| ledger.violation());
         metadata_violation.or(violation).map_or(Ok(()), Err)
     }
 
     /// Advances virtual time.
-    pub(super) fn pass(&self, time: Duration) -> Result<(), Violation> {
+    pub(super) fn advance(&self, time: Duration) -> Result<(), Violation> {
         let end = self.world.age() + time;
         // Advance in steps, because the clients' view of the world's age is updated only at each
         // check.
         while self.world.age() < end {
-            self.pass_until(CHECK_INTERVAL.min(end - self.world.age()), || false)?;
+            self.advance_until(CHECK_INTERVAL.min(end - self.world.age()), || false)?;
         }
         Ok(())
     }
 
-    /// Advances time by `time` or until `holds` returns true, then runs the checks.
-    pub(super) fn pass_until(
+    /// Advances time by `time` or until `condition` returns true, then runs the checks.
+    pub(super) fn advance_until(
         &self,
         time: Duration,
-        holds: impl FnMut() -> bool,
+        condition: impl FnMut() -> bool,
     ) -> Result<(), Violation> {
-        self.world.run_until(time, holds);
+        self.world.run_until(time, condition);
         self.setting.age.set(self.world.age());
-        let known = self.machines.iter().filter(|machine| machine.belongs());
-        self.setting.client.known.set(known.count());
+        let members = self.machines.iter().filter(|machine| machine.should_run());
+        self.setting.client.known_brokers.set(members.count());
         for machine in &self.machines {
-            if let Err(error) = machine.serves()
+            if let Err(error) = machine.is_serving()
                 && !self.move_files_away(machine, &error)
             {
                 return Err(Violation(format!(
@@ -669,7 +671,7 @@ impl History {
     }
 
     fn set_up(&self) -> Result<(), Violation> {
-        for machine in self.machines.iter().filter(|machine| machine.belongs()) {
+        for machine in self.machines.iter().filter(|machine| machine.should_run()) {
             machine.start(&self.world);
         }
         let client = self.setting.client.clone();
@@ -686,7 +688,7 @@ impl History {
         let created = self.client(async move {
             create(&client, TOPIC, PARTITIONS, 3, &settings).await;
         });
-        let end = self.world.age() + SETUP;
+        let end = self.world.age() + SETUP_TIMEOUT;
         self.wait_for(&created, end, "the cluster has no topic")
     }
 }

@@ -18,10 +18,10 @@ pub(super) const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(super) const SOURCE: ClusterId = ClusterId([8; 16]);
 
 /// Returns a broker's identity. Identities are generated once per process.
-pub(super) fn of(cluster: ClusterId, broker: BrokerId) -> PeerIdentity {
-    static ALL: [OnceLock<Vec<PeerIdentity>>; 2] = [const { OnceLock::new() }; 2];
+pub(super) fn for_broker(cluster: ClusterId, broker: BrokerId) -> PeerIdentity {
+    static IDENTITIES: [OnceLock<Vec<PeerIdentity>>; 2] = [const { OnceLock::new() }; 2];
     let index = usize::from(cluster == SOURCE);
-    let all = ALL[index].get_or_init(|| {
+    let identities = IDENTITIES[index].get_or_init(|| {
         let name = format!("millrace-sim-{}-{index}", std::process::id());
         let dir = std::env::temp_dir().join(name);
         let created = create(&dir, cluster);
@@ -29,7 +29,7 @@ pub(super) fn of(cluster: ClusterId, broker: BrokerId) -> PeerIdentity {
         let _ = std::fs::remove_dir_all(&dir);
         created
     });
-    all[broker.0 as usize - 1].clone()
+    identities[broker.0 as usize - 1].clone()
 }
 
 fn create(dir: &Path, cluster: ClusterId) -> Vec<PeerIdentity> {

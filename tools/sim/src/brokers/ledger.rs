@@ -69,23 +69,23 @@ impl Ledger {
         self.violation.borrow().clone()
     }
 
-    fn of<T>(&self, partition: i32, change: impl FnOnce(&mut Partition) -> T) -> T {
+    fn with_partition<T>(&self, partition: i32, change: impl FnOnce(&mut Partition) -> T) -> T {
         change(self.partitions.borrow_mut().entry(partition).or_default())
     }
 
     /// Records an acknowledgement, with the offset if it was reported.
     pub(super) fn acknowledged(&self, partition: i32, sent: RecordId, offset: Option<u64>) {
-        self.note(self.of(partition, |known| {
-            known.acknowledged.insert(sent, offset);
-            known.end = known.end.max(offset.map_or(0, |offset| offset + 1));
-            offset.map_or(Ok(()), |offset| known.stands(partition, offset, sent))
+        self.note(self.with_partition(partition, |state| {
+            state.acknowledged.insert(sent, offset);
+            state.end = state.end.max(offset.map_or(0, |offset| offset + 1));
+            offset.map_or(Ok(()), |offset| state.record_at(partition, offset, sent))
         }));
     }
 
     /// Records the log start offset at the time of an acknowledgement.
-    pub(super) fn acknowledged_from(&self, partition: i32, sent: RecordId, start: u64) {
+    pub(super) fn record_start_at_ack(&self, partition: i32, sent: RecordId, start: u64) {
         if self.has_retention(partition) {
-            self.of(partition, |known| known.started.insert(sent, start));
+            self.with_partition(partition, |state| state.started.insert(sent, start));
         }
     }
 
@@ -93,30 +93,30 @@ impl Ledger {
     /// a deleted batch: a new replica never had it, and a full disk has no room for the producer
     /// snapshot.
     pub(super) fn has_retention(&self, partition: i32) -> bool {
-        self.kept_from(partition) == u64::MAX
+        self.retained_from(partition) == u64::MAX
     }
 
     /// Records that a record was read at this offset.
     pub(super) fn read(&self, partition: i32, offset: u64, sent: RecordId) {
-        self.note(self.of(partition, |known| known.stands(partition, offset, sent)));
+        self.note(self.with_partition(partition, |state| state.record_at(partition, offset, sent)));
     }
 
     /// Records that a client learned of this leader epoch.
     pub(super) fn record_leader_epoch(&self, partition: i32, epoch: i32) {
-        self.of(partition, |known| {
-            if known
+        self.with_partition(partition, |state| {
+            if state
                 .epoch_starts
                 .last_key_value()
                 .is_none_or(|(last, _)| *last < epoch)
             {
-                known.epoch_starts.insert(epoch, known.end);
+                state.epoch_starts.insert(epoch, state.end);
             }
         });
     }
 
     /// Checks the end offset reported by the leader of this epoch.
     pub(super) fn ends(&self, partition: i32, epoch: i32, end: u64) {
-        let min = self.of(partition, |known| known.epoch_starts.get(&epoch).copied());
+        let min = self.with_partition(partition, |state| state.epoch_starts.get(&epoch).copied());
         self.note(match min {
             Some(min) if end < min => Err(Violation(format!(
                 "the leader of partition {partition} in epoch {epoch} reports end offset {end}, \
@@ -130,7 +130,7 @@ impl Ledger {
     /// leader may have reported any end up to that offset (KIP-207).
     pub(super) fn begins(&self, partition: i32, epoch: i32, start: u64, end: u64) {
         // If an epoch's first records are deleted, it starts at the log start offset.
-        if end < start && self.kept_from(partition) < start {
+        if end < start && self.retained_from(partition) < start {
             self.note(Err(Violation(format!(
                 "the leader of partition {partition} reports end offset {end} in epoch {epoch}, \
                  which starts at {start}"
@@ -141,14 +141,14 @@ impl Ledger {
     /// Checks that the end offsets returned by offset queries do not decrease across epochs. Fetch
     /// responses are exempt: as in Kafka, a new leader may briefly report a lower high watermark
     /// there.
-    pub(super) fn commits_to(&self, partition: i32, epoch: i32, end: u64) {
-        self.note(self.of(partition, |known| {
-            let (lowest, highest) = known.reported_ends.entry(epoch).or_insert((end, end));
+    pub(super) fn check_end_monotonic(&self, partition: i32, epoch: i32, end: u64) {
+        self.note(self.with_partition(partition, |state| {
+            let (lowest, highest) = state.reported_ends.entry(epoch).or_insert((end, end));
             (*lowest, *highest) = (end.min(*lowest), end.max(*highest));
             let (lowest, highest) = (*lowest, *highest);
-            let before = known.reported_ends.range(..epoch);
+            let before = state.reported_ends.range(..epoch);
             let before = before.map(|(_, (_, highest))| *highest).max();
-            let after = known.reported_ends.range(epoch + 1..);
+            let after = state.reported_ends.range(epoch + 1..);
             let after = after.map(|(_, (lowest, _))| *lowest).min();
             ensure!(
                 before.is_none_or(|before| before <= lowest)
@@ -162,30 +162,30 @@ impl Ledger {
 
     /// Records that a client is about to delete the records below `before`.
     pub(super) fn deletes(&self, partition: i32, before: u64) {
-        self.of(partition, |known| {
-            known.deleted_to = known.deleted_to.max(before);
+        self.with_partition(partition, |state| {
+            state.deleted_to = state.deleted_to.max(before);
         });
     }
 
     /// Returns the first offset whose deletion no client has requested.
-    pub(super) fn kept_from(&self, partition: i32) -> u64 {
-        self.of(partition, |known| known.deleted_to)
+    pub(super) fn retained_from(&self, partition: i32) -> u64 {
+        self.with_partition(partition, |state| state.deleted_to)
     }
 
     /// Returns the end of the acknowledged records.
     pub(super) fn acknowledged_end(&self, partition: i32) -> u64 {
-        self.of(partition, |known| known.end)
+        self.with_partition(partition, |state| state.end)
     }
 
     /// Returns the end of the records that were acknowledged or read.
     pub(super) fn committed_end(&self, partition: i32) -> u64 {
-        let last = self.of(partition, |known| known.at.keys().next_back().copied());
+        let last = self.with_partition(partition, |state| state.at.keys().next_back().copied());
         last.map_or(0, |last| last + 1)
     }
 
     /// Checks a log start offset that was reported to a client.
     pub(super) fn starts(&self, partition: i32, start: u64) {
-        let deleted_to = self.kept_from(partition);
+        let deleted_to = self.retained_from(partition);
         self.note(match start <= deleted_to {
             true => Ok(()),
             false => Err(Violation(format!(
@@ -207,8 +207,8 @@ impl Ledger {
 
     /// Checks the committed offset that was returned to a group.
     pub(super) fn found(&self, group: &str, offset: i64) {
-        let known = self.commits.borrow().get(group).copied();
-        let (done, highest) = known.unwrap_or((-1, -1));
+        let recorded = self.commits.borrow().get(group).copied();
+        let (done, highest) = recorded.unwrap_or((-1, -1));
         let fits = (done..=highest).contains(&offset);
         self.note(match fits {
             true => Ok(()),
@@ -219,9 +219,9 @@ impl Ledger {
     }
 
     /// Calls `inspect` for every known record, with its partition and offset.
-    pub(super) fn each(&self, mut inspect: impl FnMut(i32, u64, RecordId)) {
-        for (partition, known) in &*self.partitions.borrow() {
-            known
+    pub(super) fn for_each_record(&self, mut inspect: impl FnMut(i32, u64, RecordId)) {
+        for (partition, state) in &*self.partitions.borrow() {
+            state
                 .at
                 .iter()
                 .for_each(|(offset, sent)| inspect(*partition, *offset, *sent));
@@ -229,12 +229,12 @@ impl Ledger {
     }
 
     /// Returns the numbers of acknowledged records, read records and commits.
-    pub(super) fn sums(&self) -> (u64, u64, u64) {
+    pub(super) fn totals(&self) -> (u64, u64, u64) {
         let partitions = self.partitions.borrow();
         let acknowledged = partitions
             .values()
-            .map(|known| known.acknowledged.len() as u64);
-        let read = partitions.values().map(|known| known.at.len() as u64);
+            .map(|state| state.acknowledged.len() as u64);
+        let read = partitions.values().map(|state| state.at.len() as u64);
         let commits = self
             .commits
             .borrow()
@@ -251,12 +251,12 @@ impl Ledger {
     /// Audits a partition after it was read completely, up to `end`. `idempotent` identifies the
     /// idempotent producers.
     pub(super) fn audit(&self, partition: i32, end: u64, idempotent: impl Fn(u32) -> bool) {
-        self.note(self.of(partition, |known| known.audit(partition, end, idempotent)));
+        self.note(self.with_partition(partition, |state| state.audit(partition, end, idempotent)));
     }
 }
 
 impl Partition {
-    fn stands(&mut self, partition: i32, offset: u64, sent: RecordId) -> Result<(), Violation> {
+    fn record_at(&mut self, partition: i32, offset: u64, sent: RecordId) -> Result<(), Violation> {
         let before = *self.at.entry(offset).or_insert(sent);
         ensure!(
             before == sent,
@@ -299,20 +299,20 @@ impl Partition {
         // The number and offset of each producer's last record.
         let mut last: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (offset, sent) in self.at.range(..end) {
-            let twice = offsets.insert(*sent, *offset);
+            let previous_offset = offsets.insert(*sent, *offset);
             if !idempotent(sent.producer) {
                 continue;
             }
             let started = self.started.get(sent);
-            if twice.is_some_and(|first| started.is_some_and(|start| first < *start)) {
+            if previous_offset.is_some_and(|first| started.is_some_and(|start| first < *start)) {
                 // Retention had deleted the first copy when the record was resent. All rules still
                 // apply to later records.
                 last.insert(sent.producer, (sent.number, *offset));
                 continue;
             }
             ensure!(
-                twice.is_none(),
-                "partition {partition}: {sent:?} is at both {twice:?} and {offset}"
+                previous_offset.is_none(),
+                "partition {partition}: {sent:?} is at both {previous_offset:?} and {offset}"
             );
             let before = last.insert(sent.producer, (sent.number, *offset));
             let expected = before.map_or(0, |(number, _)| number + 1);

@@ -19,8 +19,8 @@ use millrace_tier::Bucket;
 use super::identities;
 
 /// The brokers' ports.
-pub(super) const QUIC: u16 = 9644;
-const KAFKA: u16 = 9092;
+pub(super) const QUIC_PORT: u16 = 9644;
+const KAFKA_PORT: u16 = 9092;
 
 /// The process IDs of a mirror's source exceed its broker IDs by this.
 const SOURCE_PROCESSES: u32 = 10;
@@ -112,7 +112,7 @@ impl Machine {
 
     /// Returns the address for Kafka clients.
     pub(super) fn kafka(&self) -> SocketAddr {
-        SocketAddr::new(address(self.process), KAFKA)
+        SocketAddr::new(address(self.process), KAFKA_PORT)
     }
 
     pub(super) fn disk(&self) -> MemoryDisk {
@@ -134,7 +134,7 @@ impl Machine {
     pub(super) fn snapshot_frequently(&self) {
         self.quorum.set(QuorumSettings {
             entries_per_snapshot: 8,
-            entries_kept: 2,
+            retained_entries: 2,
             ..QuorumSettings::default()
         });
     }
@@ -154,14 +154,14 @@ impl Machine {
     }
 
     /// Whether a broker should be running here.
-    pub(super) fn belongs(&self) -> bool {
+    pub(super) fn should_run(&self) -> bool {
         self.id.0 <= self.voters || self.has_ever_run()
     }
 
     fn config(&self) -> Config {
         let at = |id: u32| address(ProcessId(self.process.0 - self.id.0 + id));
         let voters: Vec<String> = (1..=self.voters)
-            .map(|id| format!("{id}@{}:{QUIC}", at(id)))
+            .map(|id| format!("{id}@{}:{QUIC_PORT}", at(id)))
             .collect();
         let own = at(self.id.0);
         let cluster = self.cluster();
@@ -176,7 +176,7 @@ impl Machine {
         };
         let text = format!(
             "data.dir = \"/data\"\nnode.id = {}\ncluster.id = \"{cluster}\"\ncontroller.quorum.voters = \"{}\"\n\
-             quic = \"{own}:{QUIC}\"\nkafka = \"{own}:{KAFKA}\"\nhttp = \"none\"\n\
+             quic = \"{own}:{QUIC_PORT}\"\nkafka = \"{own}:{KAFKA_PORT}\"\nhttp = \"none\"\n\
              tls.certificate.file = \"cert\"\ntls.key.file = \"key\"\ntls.ca.file = \"ca\"\n\
              {cache}\nshard.tail.bytes = \"1MiB\"\n\
              log.segment.bytes = \"1MiB\"\n\
@@ -211,7 +211,7 @@ impl Machine {
         let setup = Setup {
             bucket: self.bucket.get().cloned(),
             config: self.config(),
-            identity: identities::of(self.cluster(), self.id),
+            identity: identities::for_broker(self.cluster(), self.id),
             quorum: self.quorum.get(),
             shards: ShardCount::new(self.shards.get()).expect("a broker has shards"),
             epoch: LeaderEpoch(self.incarnations.get()),
@@ -229,7 +229,7 @@ impl Machine {
         if self.broker.take().is_none() {
             return;
         }
-        let left = match end {
+        let surviving_disk = match end {
             End::PowerLoss => {
                 world.cut_power(self.process);
                 self.disk().crash(random)
@@ -242,7 +242,7 @@ impl Machine {
         self.may_fail.set(false);
         // Clear the old disk explicitly, because reference cycles in the dead process would keep
         // its memory alive.
-        self.disk.replace(left).clear();
+        self.disk.replace(surviving_disk).clear();
     }
 
     /// Replaces the disk of a stopped broker with an empty one.
@@ -301,11 +301,11 @@ impl Machine {
     ///
     /// # Errors
     /// The reason why it failed to start.
-    pub(super) fn serves(&self) -> Result<bool, String> {
+    pub(super) fn is_serving(&self) -> Result<bool, String> {
         match &*self.broker.borrow() {
-            Some(broker) => match broker.serves() {
+            Some(broker) => match broker.is_serving() {
                 Err(_) if self.may_fail.get() => Ok(false),
-                serves => serves.map_err(|error| error.to_string()),
+                result => result.map_err(|error| error.to_string()),
             },
             None => Ok(false),
         }

@@ -41,13 +41,13 @@ impl MetadataChecker {
         }
     }
 
-    /// Whether a client had learned, by the time `by`, of a later leader epoch for a partition of
+    /// Whether a client had learned, by the time `deadline`, of a later leader epoch for a partition of
     /// the topic.
-    pub(super) fn is_led_later(&self, topic: &str, epoch: i32, by: Duration) -> bool {
+    pub(super) fn has_later_epoch(&self, topic: &str, epoch: i32, deadline: Duration) -> bool {
         let state = self.state.borrow();
         let mut leaders = state.leaders.iter();
-        leaders.any(|((of, _, _, other), (_, observed))| {
-            of == topic && *other > epoch && *observed <= by
+        leaders.any(|((leader_topic, _, _, other), (_, observed))| {
+            leader_topic == topic && *other > epoch && *observed <= deadline
         })
     }
 
@@ -55,7 +55,7 @@ impl MetadataChecker {
         self.violation.borrow().clone()
     }
 
-    fn note(&self, result: Result<(), Violation>) {
+    fn record_violation(&self, result: Result<(), Violation>) {
         if let Err(violation) = result {
             self.violation.borrow_mut().get_or_insert(violation);
         }
@@ -67,25 +67,32 @@ impl MetadataChecker {
             let name = topic.name.as_deref().unwrap_or_default();
             for partition in topic.partitions.iter().filter(|it| it.leader_id >= 0) {
                 let (index, epoch) = (partition.partition_index, partition.leader_epoch);
-                self.leads(name, topic.topic_id, index, epoch, partition.leader_id);
+                self.check_leader(name, topic.topic_id, index, epoch, partition.leader_id);
             }
         }
     }
 
     /// Checks a report that `leader` leads a partition in an epoch.
-    pub(super) fn leads(&self, topic: &str, id: TopicId, partition: i32, epoch: i32, leader: i32) {
+    pub(super) fn check_leader(
+        &self,
+        topic: &str,
+        id: TopicId,
+        partition: i32,
+        epoch: i32,
+        leader: i32,
+    ) {
         let key = (topic.to_owned(), id, partition, epoch);
         let observed = (leader, self.age.get());
-        let (known, _) = *self
+        let (recorded, _) = *self
             .state
             .borrow_mut()
             .leaders
             .entry(key)
             .or_insert(observed);
-        self.note(match known == leader {
+        self.record_violation(match recorded == leader {
             true => Ok(()),
             false => Err(Violation(format!(
-                "brokers {known} and {leader} are both reported as leader of {topic}-{partition} \
+                "brokers {recorded} and {leader} are both reported as leader of {topic}-{partition} \
                  in epoch {epoch}"
             ))),
         });
@@ -97,33 +104,35 @@ impl MetadataChecker {
             return;
         };
         let mut state = self.state.borrow_mut();
-        let known = *state
+        let recorded = *state
             .controllers
             .entry(description.term)
             .or_insert(controller.0);
-        self.note(match known == controller.0 {
+        self.record_violation(match recorded == controller.0 {
             true => Ok(()),
             false => Err(Violation(format!(
-                "brokers {known} and {controller} both lead the quorum in term {}",
+                "brokers {recorded} and {controller} both lead the quorum in term {}",
                 description.term
             ))),
         });
     }
 
     /// Checks the fingerprints of the metadata copies.
-    pub(super) fn compared(&self, copies: &[MetadataCopy]) {
+    pub(super) fn check_fingerprints(&self, copies: &[MetadataCopy]) {
         let mut state = self.state.borrow_mut();
         for copy in copies {
-            let Some(of) = &copy.state else { continue };
-            let known = *state
+            let Some(copy_state) = &copy.state else {
+                continue;
+            };
+            let recorded = *state
                 .fingerprints
-                .entry(of.applied)
-                .or_insert(of.fingerprint);
-            self.note(match known == of.fingerprint {
+                .entry(copy_state.applied)
+                .or_insert(copy_state.fingerprint);
+            self.record_violation(match recorded == copy_state.fingerprint {
                 true => Ok(()),
                 false => Err(Violation(format!(
                     "after record {}, the metadata of broker {} differs from that of another broker",
-                    of.applied, copy.broker
+                    copy_state.applied, copy.broker
                 ))),
             });
         }
@@ -132,7 +141,7 @@ impl MetadataChecker {
     /// Checks that a newly assigned producer id is unique.
     pub(super) fn producer_id(&self, id: i64) {
         let is_new = self.state.borrow_mut().producer_ids.insert(id);
-        self.note(new_id(id, is_new));
+        self.record_violation(new_id(id, is_new));
     }
 }
 

@@ -18,7 +18,7 @@ use super::ledger::Ledger;
 use super::machine::{End, Machine};
 
 /// The approximate wall-clock time at which a world starts.
-pub(super) const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
+pub(super) const START_WALL_TIME: Duration = Duration::from_secs(1_700_000_000);
 
 /// The operations that can fail on a failing disk.
 const OPERATIONS: [Operation; 5] = [
@@ -30,7 +30,7 @@ const OPERATIONS: [Operation; 5] = [
 ];
 
 /// The faults used with every workload.
-const ALL: [Fault; 12] = [
+const COMMON_FAULTS: [Fault; 12] = [
     Fault::Kill,
     Fault::PowerLoss,
     Fault::FailingOpen,
@@ -46,7 +46,7 @@ const ALL: [Fault; 12] = [
 ];
 
 /// The additional faults in histories with an operator.
-const IN_CLUSTER: [Fault; 9] = [
+const CLUSTER_FAULTS: [Fault; 9] = [
     Fault::Restart,
     Fault::CrowdedDisk,
     Fault::Overload,
@@ -68,7 +68,7 @@ const OVERLOAD: Overload = Overload {
 };
 
 /// The faults that hit a broker at a moment chosen by a client.
-const SUDDEN: [Fault; 4] = [Fault::Kill, Fault::PowerLoss, Fault::Pause, Fault::CutOff];
+const TRIGGERED_FAULTS: [Fault; 4] = [Fault::Kill, Fault::PowerLoss, Fault::Pause, Fault::CutOff];
 
 /// An action that heals a fault.
 type Repair = Box<dyn FnOnce(&World)>;
@@ -83,10 +83,10 @@ pub(super) struct Nemesis {
     count: u32,
     choices: Vec<Fault>,
     /// The id of the topic whose logs are subject to bit rot.
-    rotting: Option<String>,
+    bit_rot_topic: Option<String>,
     /// That topic's ledger.
     ledger: Rc<Ledger>,
-    rot: Vec<BitFlip>,
+    bit_flips: Vec<BitFlip>,
     /// The extra write latency of every disk during the fault phase.
     slow_disks: Duration,
     /// The broker that is overloaded and has a crowded disk during the fault phase.
@@ -109,10 +109,10 @@ impl Nemesis {
             stopping: Vec::new(),
             faults: Rc::clone(faults),
             count: 0,
-            choices: ALL.to_vec(),
-            rotting: None,
+            choices: COMMON_FAULTS.to_vec(),
+            bit_rot_topic: None,
             ledger: Rc::default(),
-            rot: Vec::new(),
+            bit_flips: Vec::new(),
             slow_disks: Duration::ZERO,
             overloaded: None,
             clients: Rc::clone(clients),
@@ -120,32 +120,34 @@ impl Nemesis {
     }
 
     /// Adds the faults of histories with an operator, then keeps a random subset of all faults. Bit
-    /// rot affects the topic `rotting`.
-    pub(super) fn widen(&mut self, rotting: TopicId, ledger: &Rc<Ledger>) {
+    /// rot affects the topic `bit_rot_topic`.
+    pub(super) fn add_cluster_faults(&mut self, bit_rot_topic: TopicId, ledger: &Rc<Ledger>) {
         self.ledger = Rc::clone(ledger);
-        self.choices.extend(IN_CLUSTER);
+        self.choices.extend(CLUSTER_FAULTS);
         self.random.shuffle(&mut self.choices);
-        let all = self.choices.len();
-        self.choices.truncate(self.random.usize(all / 3..=all));
+        let count = self.choices.len();
+        self.choices.truncate(self.random.usize(count / 3..=count));
         // Most operator actions need a fourth broker.
         self.choices.push(Fault::AddedBroker);
-        self.rotting = Some(rotting.to_string());
+        self.bit_rot_topic = Some(bit_rot_topic.to_string());
     }
 
     /// Increases the maximum write latency of every disk until the fault phase ends.
-    pub(super) fn slow_down_disks(&mut self, by: Duration) {
-        self.slow_disks = by;
-        self.machines.iter().for_each(|it| it.pace.slow_down(by));
+    pub(super) fn slow_down_disks(&mut self, extra_latency: Duration) {
+        self.slow_disks = extra_latency;
+        self.machines
+            .iter()
+            .for_each(|it| it.pace.slow_down(extra_latency));
     }
 
     /// Overloads the broker at this address and crowds its disk until the fault phase ends.
     pub(super) fn overload_broker(&mut self, world: &World, broker: SocketAddr) {
         let machine = self.machine_at(broker);
         world.overload(machine.process, Some(OVERLOAD));
-        machine.disk().set_crowded(true);
+        machine.disk().set_nearly_full(true);
         self.overloaded = Some(machine.process);
-        self.note(Fault::Overload);
-        self.note(Fault::CrowdedDisk);
+        self.record_fault(Fault::Overload);
+        self.record_fault(Fault::CrowdedDisk);
     }
 
     fn machine_at(&self, broker: SocketAddr) -> Rc<Machine> {
@@ -153,12 +155,17 @@ impl Nemesis {
         Rc::clone(machine.expect("only brokers answer"))
     }
 
-    fn up_to(&mut self, longest_ms: u64) -> Duration {
-        Duration::from_millis(50 + self.random.u64(..longest_ms))
+    fn random_duration(&mut self, max_ms: u64) -> Duration {
+        Duration::from_millis(50 + self.random.u64(..max_ms))
     }
 
-    fn later(&mut self, world: &World, longest_ms: u64, repair: impl FnOnce(&World) + 'static) {
-        let at = world.age() + self.up_to(longest_ms);
+    fn schedule_repair(
+        &mut self,
+        world: &World,
+        max_ms: u64,
+        repair: impl FnOnce(&World) + 'static,
+    ) {
+        let at = world.age() + self.random_duration(max_ms);
         self.repairs.insert((at, self.count), Box::new(repair));
     }
 
@@ -173,11 +180,11 @@ impl Nemesis {
         let (random, now) = (&mut self.random, world.age());
         self.stopping.retain(|(start_at, machine)| {
             // The broker restarts once it has stopped and its start time has come.
-            let waits = !machine.has_stopped(world, random) || now < *start_at;
-            if !waits {
+            let is_waiting = !machine.has_stopped(world, random) || now < *start_at;
+            if !is_waiting {
                 machine.start(world);
             }
-            waits
+            is_waiting
         });
     }
 
@@ -190,14 +197,14 @@ impl Nemesis {
     /// Injects `fault` into a random broker.
     pub(super) fn inject_into_random(&mut self, world: &World, fault: Fault) {
         // The machines that belong to the cluster come first.
-        let count = self.machines.iter().filter(|it| it.belongs()).count();
+        let count = self.machines.iter().filter(|it| it.should_run()).count();
         let machine = Rc::clone(&self.machines[self.random.usize(..count)]);
         self.inject(world, fault, machine);
     }
 
     /// Injects a sudden fault into the broker at this address.
     pub(super) fn inject_at(&mut self, world: &World, broker: SocketAddr) {
-        let fault = SUDDEN[self.random.usize(..SUDDEN.len())];
+        let fault = TRIGGERED_FAULTS[self.random.usize(..TRIGGERED_FAULTS.len())];
         self.inject(world, fault, self.machine_at(broker));
     }
 
@@ -221,7 +228,7 @@ impl Nemesis {
         if is_overload && self.overloaded == Some(machine.process) {
             return;
         }
-        self.note(fault);
+        self.record_fault(fault);
         tracing::debug!(?fault, broker = %machine.id, "injecting a fault");
         let process = machine.process;
         match fault {
@@ -232,23 +239,23 @@ impl Nemesis {
                     End::PowerLoss
                 };
                 machine.end(world, end, &mut self.random);
-                self.later(world, 2_500, move |world| machine.start(world));
+                self.schedule_repair(world, 2_500, move |world| machine.start(world));
             }
             Fault::FailingOpen => {
                 machine.end(world, End::Kill, &mut self.random);
-                let (place, after) = match &self.rotting {
+                let (path, after) = match &self.bit_rot_topic {
                     Some(topic) => (format!("/data/logs/{topic}"), self.random.u64(..4)),
                     // Skip the opens of the metadata files, which the broker needs to start.
                     None => (String::new(), 12 + self.random.u64(..12)),
                 };
-                self.later(world, 500, move |world| {
-                    machine.disk().fail_at(&place, Operation::Open, after);
+                self.schedule_repair(world, 500, move |world| {
+                    machine.disk().fail_at(&path, Operation::Open, after);
                     machine.start(world);
                 });
             }
             Fault::Stop => {
                 machine.begin_shutdown(world);
-                let start_at = world.age() + self.up_to(2_000);
+                let start_at = world.age() + self.random_duration(2_000);
                 self.stopping.push((start_at, machine));
             }
             Fault::Restart => {
@@ -257,59 +264,61 @@ impl Nemesis {
             }
             Fault::Overload => {
                 world.overload(process, Some(OVERLOAD));
-                self.later(world, 2_500, move |world| world.overload(process, None));
+                self.schedule_repair(world, 2_500, move |world| world.overload(process, None));
             }
             Fault::CrowdedDisk => {
-                machine.disk().set_crowded(true);
-                self.later(world, 2_500, move |_| machine.disk().set_crowded(false));
+                machine.disk().set_nearly_full(true);
+                self.schedule_repair(world, 2_500, move |_| machine.disk().set_nearly_full(false));
             }
             Fault::Pause => {
                 world.pause(process);
-                self.later(world, 2_500, move |world| world.resume(process));
+                self.schedule_repair(world, 2_500, move |world| world.resume(process));
             }
             Fault::Cut | Fault::CutOneWay | Fault::CutOff => {
                 let others = self.machines.iter().map(|other| other.process);
                 let mut others: Vec<_> = others.filter(|other| *other != process).collect();
                 if fault != Fault::CutOff {
-                    let one = others.swap_remove(self.random.usize(..others.len()));
-                    others = vec![one];
+                    let peer = others.swap_remove(self.random.usize(..others.len()));
+                    others = vec![peer];
                 }
-                let mut ways: Vec<_> = others.iter().map(|other| (process, *other)).collect();
+                let mut links: Vec<_> = others.iter().map(|other| (process, *other)).collect();
                 if fault != Fault::CutOneWay {
-                    ways.extend(others.iter().map(|other| (*other, process)));
+                    links.extend(others.iter().map(|other| (*other, process)));
                 }
-                ways.iter().for_each(|(from, to)| world.cut(*from, *to));
-                self.later(world, 2_500, move |world| {
-                    ways.iter()
+                links.iter().for_each(|(from, to)| world.cut(*from, *to));
+                self.schedule_repair(world, 2_500, move |world| {
+                    links
+                        .iter()
                         .for_each(|(from, to)| world.heal_cut(*from, *to));
                 });
             }
             Fault::Storm => {
                 world.set_conditions(NetworkConditions {
-                    longest_delay: self.up_to(100),
+                    max_delay: self.random_duration(100),
                     lost: self.random.u32(..150),
                 });
-                self.later(world, 2_000, |world| {
+                self.schedule_repair(world, 2_000, |world| {
                     world.set_conditions(NetworkConditions::default())
                 });
             }
             Fault::SlowDisk => {
-                machine.pace.slow_down(self.up_to(200));
-                let usual = self.slow_disks;
-                self.later(world, 2_000, move |_| machine.pace.slow_down(usual));
+                machine.pace.slow_down(self.random_duration(200));
+                let baseline = self.slow_disks;
+                self.schedule_repair(world, 2_000, move |_| machine.pace.slow_down(baseline));
             }
             Fault::HungDisk => {
                 machine.pace.hang(true);
-                self.later(world, 5_000, move |_| machine.pace.hang(false));
+                self.schedule_repair(world, 5_000, move |_| machine.pace.hang(false));
             }
             Fault::ClientsCut => {
                 let clients = CLIENTS..=self.clients.get();
-                let ways =
+                let links =
                     clients.flat_map(|id| [(ProcessId(id), process), (process, ProcessId(id))]);
-                let ways: Vec<_> = ways.collect();
-                ways.iter().for_each(|(from, to)| world.cut(*from, *to));
-                self.later(world, 2_000, move |world| {
-                    ways.iter()
+                let links: Vec<_> = links.collect();
+                links.iter().for_each(|(from, to)| world.cut(*from, *to));
+                self.schedule_repair(world, 2_000, move |world| {
+                    links
+                        .iter()
                         .for_each(|(from, to)| world.heal_cut(*from, *to));
                 });
             }
@@ -318,25 +327,25 @@ impl Nemesis {
                 machine.fail(operation, self.random.u64(..6));
                 let mut random = self.random.fork();
                 // A log that became read-only needs a restart.
-                self.later(world, 2_500, move |world| {
+                self.schedule_repair(world, 2_500, move |world| {
                     machine.end(world, End::Kill, &mut random);
                     machine.start(world);
                 });
             }
             Fault::BitRot => {
                 machine.end(world, End::PowerLoss, &mut self.random);
-                let topic = self.rotting.as_deref().unwrap_or_default();
-                self.rot.extend(BitFlip::turn(
+                let topic = self.bit_rot_topic.as_deref().unwrap_or_default();
+                self.bit_flips.extend(BitFlip::flip(
                     &machine,
                     topic,
                     &self.ledger,
                     &mut self.random,
                 ));
-                self.later(world, 2_500, move |world| machine.start(world));
+                self.schedule_repair(world, 2_500, move |world| machine.start(world));
             }
             Fault::ClockStep => {
                 let step = CLOCK_STEP.mul_f64(self.random.f64());
-                let now = FIRST_WALL + world.age();
+                let now = START_WALL_TIME + world.age();
                 let to = match self.random.bool() {
                     true => now + step,
                     false => now - step,
@@ -346,13 +355,13 @@ impl Nemesis {
             Fault::FullDisk => {
                 let disk = machine.disk();
                 disk.set_capacity(Some(disk.allocated() + self.random.u64(..64 << 10)));
-                self.later(world, 2_000, move |_| machine.disk().set_capacity(None));
+                self.schedule_repair(world, 2_000, move |_| machine.disk().set_capacity(None));
             }
             other => panic!("{other:?} is an operator action"),
         }
     }
 
-    fn note(&mut self, fault: Fault) {
+    fn record_fault(&mut self, fault: Fault) {
         self.count += 1;
         self.faults.borrow_mut().add(fault);
     }
@@ -360,7 +369,9 @@ impl Nemesis {
     /// Whether bit rot may hit this machine. Only one replica may be damaged at a time, or all
     /// copies of committed data could be lost.
     fn may_rot(&self, machine: &Machine) -> bool {
-        self.rot.iter().all(|rot| rot.machine.id == machine.id)
+        self.bit_flips
+            .iter()
+            .all(|flip| flip.machine.id == machine.id)
     }
 
     /// Starts a broker on an unused machine, if one is left.
@@ -368,7 +379,7 @@ impl Nemesis {
         let mut machines = self.machines.iter();
         if let Some(spare) = machines.find(|machine| !machine.has_ever_run()) {
             spare.start(world);
-            self.note(Fault::AddedBroker);
+            self.record_fault(Fault::AddedBroker);
         }
     }
 
@@ -381,16 +392,16 @@ impl Nemesis {
         for (start_at, _) in &mut self.stopping {
             *start_at = Duration::ZERO;
         }
-        for rot in std::mem::take(&mut self.rot) {
-            let machine = Rc::clone(&rot.machine);
+        for flip in std::mem::take(&mut self.bit_flips) {
+            let machine = Rc::clone(&flip.machine);
             machine.end(world, End::Kill, &mut self.random);
-            rot.restore_bit();
+            flip.restore_bit();
         }
-        for machine in self.machines.iter().filter(|machine| machine.belongs()) {
+        for machine in self.machines.iter().filter(|machine| machine.should_run()) {
             world.resume(machine.process);
             machine.pace.slow_down(Duration::ZERO);
             machine.disk().set_capacity(None);
-            machine.disk().set_crowded(false);
+            machine.disk().set_nearly_full(false);
             world.overload(machine.process, None);
             machine.start(world);
         }

@@ -33,7 +33,7 @@ pub(super) struct Operator {
     pub(super) setting: ClientContext,
     /// The broker being decommissioned. There is one at a time, so that the others have room for
     /// its replicas.
-    pub(super) leaving: Option<BrokerId>,
+    pub(super) decommissioning: Option<BrokerId>,
 }
 
 impl Client {
@@ -59,7 +59,7 @@ impl Client {
     /// Asks a broker to compare all copies of the metadata that it knows of.
     pub(super) async fn compare(&self) -> Option<()> {
         match self.call_cluster(ClusterAsk::Compare).await? {
-            ClusterTold::Compared(copies) => self.metadata_checker.compared(&copies),
+            ClusterTold::Compared(copies) => self.metadata_checker.check_fingerprints(&copies),
             other => panic!("expected metadata copies, got {other:?}"),
         }
         Some(())
@@ -71,7 +71,7 @@ impl Operator {
     pub(super) async fn run(mut self) {
         while !self.setting.is_quiet.get() {
             // Rejected requests are expected.
-            let _ = self.act().await;
+            let _ = self.run_random_action().await;
             sleep(Duration::from_millis(random() % PAUSE_MS)).await;
         }
     }
@@ -87,7 +87,7 @@ impl Operator {
         }
     }
 
-    async fn act(&mut self) -> Option<()> {
+    async fn run_random_action(&mut self) -> Option<()> {
         let cluster = self.setting.client.describe().await?;
         match random() % 16 {
             0..=2 => self.reassign(&cluster).await,
@@ -102,10 +102,10 @@ impl Operator {
         self.unregister(&cluster).await
     }
 
-    async fn call(&self, request: ClusterAsk, what: Fault) -> Option<()> {
+    async fn call(&self, request: ClusterAsk, fault: Fault) -> Option<()> {
         tracing::debug!(ask = ?request, "sent an operator request");
         self.setting.client.call_cluster(request).await?;
-        self.setting.faults.borrow_mut().add(what);
+        self.setting.faults.borrow_mut().add(fault);
         Some(())
     }
 
@@ -128,8 +128,8 @@ impl Operator {
             target.push(brokers.swap_remove(usize::try_from(random() % count).unwrap_or(0)));
         }
         // Occasionally cancel a reassignment instead.
-        let is_whole = target.len() == REPLICAS && !random().is_multiple_of(6);
-        let replicas = is_whole.then_some(target);
+        let is_full_set = target.len() == REPLICAS && !random().is_multiple_of(6);
+        let replicas = is_full_set.then_some(target);
         let request = ClusterAsk::Reassign { log, replicas };
         self.call(request, Fault::Reassignment).await
     }
@@ -163,9 +163,9 @@ impl Operator {
 
     async fn change_voters(&self, cluster: &ClusterDescription, votes: bool) -> Option<()> {
         let members = cluster.quorum.iter();
-        let fit = members.filter(|member| member.votes != votes);
-        let fit: Vec<_> = fit.map(|member| member.broker).collect();
-        let broker = *some_of(&fit)?;
+        let candidates = members.filter(|member| member.votes != votes);
+        let candidates: Vec<_> = candidates.map(|member| member.broker).collect();
+        let broker = *choose(&candidates)?;
         self.setting.quorum_requests.record_request(broker, votes);
         match votes {
             true => {
@@ -181,7 +181,7 @@ impl Operator {
 
     /// Starts or cancels the decommissioning of a broker.
     async fn decommission(&mut self, cluster: &ClusterDescription) -> Option<()> {
-        if let Some(broker) = self.leaving {
+        if let Some(broker) = self.decommissioning {
             // Its replacement may already be a voter, in which case both remain voters.
             if cluster
                 .quorum
@@ -195,13 +195,13 @@ impl Operator {
                 cordoned: false,
             };
             self.setting.client.call_cluster(request).await?;
-            self.leaving = None;
+            self.decommissioning = None;
             return Some(());
         }
         let brokers: Vec<_> = serving(cluster).map(|it| it.info.id).collect();
-        let broker = *some_of(&brokers)?;
+        let broker = *choose(&brokers)?;
         // The request may take effect even without a response.
-        self.leaving = Some(broker);
+        self.decommissioning = Some(broker);
         let request = ClusterAsk::Cordon {
             broker,
             cordoned: true,
@@ -212,24 +212,24 @@ impl Operator {
     /// Unregisters a stopped broker that has no replicas.
     async fn unregister(&self, cluster: &ClusterDescription) -> Option<()> {
         let mut brokers = cluster.brokers.iter();
-        let is_gone = |it: &&BrokerStanding| it.mode == BrokerMode::Fenced && it.replicas == 0;
-        let broker = brokers.find(is_gone)?.info.id;
+        let is_removable = |it: &&BrokerStanding| it.mode == BrokerMode::Fenced && it.replicas == 0;
+        let broker = brokers.find(is_removable)?.info.id;
         let request = ClusterAsk::Unregister { broker };
-        self.call(request, Fault::StruckOff).await
+        self.call(request, Fault::Unregistered).await
     }
 
     /// Deletes some of the oldest records of a partition.
     async fn delete(&self) -> Option<()> {
         let setting = &self.setting;
         let metadata = setting.client.metadata(setting.topic).await?;
-        let partition = some_of(&metadata.topics.first()?.partitions)?.partition_index;
+        let partition = choose(&metadata.topics.first()?.partitions)?.partition_index;
         let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
         let (from, end) = (
-            setting.ledger.kept_from(partition),
+            setting.ledger.retained_from(partition),
             setting.ledger.acknowledged_end(partition),
         );
-        let room = end.saturating_sub(from) / 2;
-        let before = from + random() % room.max(1);
+        let max_deleted = end.saturating_sub(from) / 2;
+        let before = from + random() % max_deleted.max(1);
         setting.ledger.deletes(partition, before);
         let request = requests::delete_records(setting.topic, partition, before.cast_signed());
         let deleted = link.call_within(DELETE_RECORDS, request, CHANGE).await?;
@@ -280,7 +280,7 @@ fn log_of(topic: &Topic, number: u64) -> LogId {
     }
 }
 
-fn some_of<T>(all: &[T]) -> Option<&T> {
-    let count = all.len().max(1) as u64;
-    all.get(usize::try_from(random() % count).unwrap_or(0))
+fn choose<T>(items: &[T]) -> Option<&T> {
+    let count = items.len().max(1) as u64;
+    items.get(usize::try_from(random() % count).unwrap_or(0))
 }

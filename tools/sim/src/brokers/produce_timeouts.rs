@@ -10,7 +10,7 @@ use millrace_runtime::simulated::ProcessId;
 use millrace_runtime::sleep;
 
 use super::client::{Client, Link, PRODUCE, UNANSWERED};
-use super::scripted::{LIMIT, LITTLE_MEMORY, ScriptedCluster};
+use super::scripted::{LITTLE_MEMORY, ScriptedCluster, TIMEOUT};
 use super::topics::{code_of, create, produce_filler, ready_leader};
 
 const BROKERS: u32 = 3;
@@ -59,8 +59,8 @@ pub fn run_on_two_shards(seed: u64, suspension: Duration) -> Vec<ErrorCode> {
         };
         for (topic, _) in TOPICS {
             for partition in 0..PARTITIONS {
-                let one = produce_filler(topic, partition, 1);
-                request.topic_data.extend(one.topic_data);
+                let single = produce_filler(topic, partition, 1);
+                request.topic_data.extend(single.topic_data);
             }
         }
         link.send(PRODUCE, &request.into())
@@ -93,19 +93,19 @@ fn while_suspended(
     let cluster = ScriptedCluster::start("timeouts", seed, BROKERS, shards, LITTLE_MEMORY);
     let (world, client) = (&cluster.world, cluster.client.clone());
     let leader = Rc::new(Cell::new(None));
-    let found = Rc::clone(&leader);
+    let leader_slot = Rc::clone(&leader);
     let codes = cluster.spawn(async move {
         let link = prepare(client).await;
-        found.set(Some(link.to()));
+        leader_slot.set(Some(link.to()));
         produce(link).await
     });
-    world.run_until(LIMIT, || leader.get().is_some());
+    world.run_until(TIMEOUT, || leader.get().is_some());
     let followers = (1..).map(ProcessId).zip(&cluster.machines);
     let followers = followers.filter(|(_, it)| Some(it.kafka()) != leader.get());
     followers.clone().for_each(|(it, _)| world.pause(it));
     world.run_for(suspension);
     followers.for_each(|(it, _)| world.resume(it));
-    world.run_until(LIMIT, || codes.has_result());
+    world.run_until(TIMEOUT, || codes.has_result());
     codes.take().expect("the client finishes")
 }
 

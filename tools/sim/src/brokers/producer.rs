@@ -39,16 +39,16 @@ pub(super) struct Producer {
 
 /// A producer's next step.
 enum Next {
-    Go,
+    Continue,
     /// Find the leader again.
-    Seek,
+    FindLeader,
 }
 
 impl Producer {
     /// Produces until the quiet phase has begun and all records are acknowledged.
     pub(super) async fn run(self) {
         let stamp = match self.is_idempotent {
-            true => Some(self.introduce().await),
+            true => Some(self.init_producer_id().await),
             false => None,
         };
         let (mut waiting, mut next) = (VecDeque::new(), 0);
@@ -85,7 +85,7 @@ impl Producer {
         self.setting.is_quiet.get() && self.setting.ledger.acknowledged_end(self.partition) > 0
     }
 
-    pub(super) async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
+    pub(super) async fn init_producer_id(&self) -> (ProducerId, ProducerEpoch) {
         loop {
             let request = InitProducerIdRequest {
                 transactional_id: None,
@@ -102,16 +102,16 @@ impl Producer {
             };
             let response = pending.await;
             tracing::debug!(producer = self.number, answer = ?response, "requested a producer id");
-            if let Some(given) = response
-                && given.error_code == 0
+            if let Some(initialized) = response
+                && initialized.error_code == 0
             {
                 self.setting
                     .client
                     .metadata_checker
-                    .producer_id(given.producer_id);
+                    .producer_id(initialized.producer_id);
                 return (
-                    ProducerId(given.producer_id),
-                    ProducerEpoch(given.producer_epoch),
+                    ProducerId(initialized.producer_id),
+                    ProducerEpoch(initialized.producer_epoch),
                 );
             }
             pause().await;
@@ -153,8 +153,8 @@ impl Producer {
             let response = match link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await {
                 Ok(response) => response,
                 Err(reason) => {
-                    self.setting.unanswered(reason, "a producer");
-                    return self.forget_if_unsure(waiting);
+                    self.setting.on_timeout(reason, "a producer");
+                    return self.drop_if_indeterminate(waiting);
                 }
             };
 
@@ -168,19 +168,16 @@ impl Producer {
                 "answered"
             );
             match self.handle_result(outcome, waiting) {
-                Next::Go => sent -= 1,
-                Next::Seek => return pause().await,
+                Next::Continue => sent -= 1,
+                Next::FindLeader => return pause().await,
             }
-            sleep(Duration::from_millis(
-                random() % self.setting.longest_pause_ms,
-            ))
-            .await;
+            sleep(Duration::from_millis(random() % self.setting.max_pause_ms)).await;
         }
     }
 
     /// Drops a batch with an unknown outcome if the producer is not idempotent, so that it is not
     /// duplicated.
-    fn forget_if_unsure(&self, waiting: &mut VecDeque<Batch>) {
+    fn drop_if_indeterminate(&self, waiting: &mut VecDeque<Batch>) {
         if !self.is_idempotent {
             waiting.pop_front();
         }
@@ -201,7 +198,7 @@ impl Producer {
                 "a batch was rejected"
             );
         }
-        let code = match self.is_forgotten(code, outcome) {
+        let code = match self.is_too_old(code, outcome) {
             true => ErrorCode::DuplicateSequenceNumber,
             false => code,
         };
@@ -223,19 +220,19 @@ impl Producer {
                         .acknowledged(self.partition, sent, offset);
                     if let Ok(start) = u64::try_from(outcome.log_start_offset) {
                         let ledger = &self.setting.ledger;
-                        ledger.acknowledged_from(self.partition, sent, start);
+                        ledger.record_start_at_ack(self.partition, sent, start);
                     }
                 }
-                Next::Go
+                Next::Continue
             }
             _ if code.is_retriable() => {
                 if matches!(
                     code,
                     ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend
                 ) {
-                    self.forget_if_unsure(waiting);
+                    self.drop_if_indeterminate(waiting);
                 }
-                Next::Seek
+                Next::FindLeader
             }
             _ => {
                 let message = outcome.error_message.as_deref().unwrap_or_default();
@@ -243,14 +240,14 @@ impl Producer {
                     "producer {} of partition {} got a fatal error: {code:?} {message}",
                     self.number, self.partition
                 ))));
-                Next::Seek
+                Next::FindLeader
             }
         }
     }
 
     /// Whether a batch was rejected because the log has later batches of this producer and
     /// retention has deleted its state for this one.
-    fn is_forgotten(&self, code: ErrorCode, outcome: &PartitionProduceResponse) -> bool {
+    fn is_too_old(&self, code: ErrorCode, outcome: &PartitionProduceResponse) -> bool {
         // "sequence 12 of producer 5000 does not follow 17"
         let words = outcome.error_message.iter().flat_map(|it| it.split(' '));
         let mut numbers = words.filter_map(|word| word.parse::<i64>().ok());
@@ -281,9 +278,9 @@ pub(super) fn batch_of(
     let mut builder = BatchBuilder::new();
     let now = requests::timestamp();
     for sent in records {
-        let none: [Header<'_>; 0] = [];
+        let no_headers: [Header<'_>; 0] = [];
         let text = sent.text() + &" ".repeat(setting.next_padding());
-        let added = builder.append(None, Some(text.as_bytes()), none, now);
+        let added = builder.append(None, Some(text.as_bytes()), no_headers, now);
         added.expect("a few records fit in a batch");
     }
     builder

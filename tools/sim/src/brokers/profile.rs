@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(super) const MAX_LAG_MS: u32 = 30_000;
 
 /// The extra bytes in a long record. Twenty such records fill a small shard's memory.
-pub(super) const LONG: usize = 25_000;
+pub(super) const LONG_RECORD_PADDING: usize = 25_000;
 
 /// The features and fault rates of one history.
 #[derive(Clone, Copy, Debug)]
@@ -21,46 +21,46 @@ pub(super) const LONG: usize = 25_000;
 )]
 pub(super) struct Profile {
     /// Whether shards have little memory, which producers sometimes exceed.
-    pub(super) is_tight: bool,
+    pub(super) has_low_memory: bool,
     /// How long a follower may lag and stay in sync.
     lag_ms: u32,
     /// The maximum extra write latency on every disk during the fault phase.
     pub(super) slow_disks: Duration,
     /// The longest time between two faults.
-    pub(super) fault_every_ms: u64,
+    pub(super) max_fault_interval_ms: u64,
     /// Whether one machine is overloaded and nearly out of space, with a topic that has short
     /// retention.
     pub(super) is_overloaded: bool,
     /// Whether faults are injected during ISR changes; see [`super::ambush`].
     pub(super) has_ambushes: bool,
     /// Whether topics are repeatedly created and deleted.
-    pub(super) has_passing_topics: bool,
+    pub(super) has_transient_topics: bool,
     /// Whether faults hit a coordinator right after it responds.
-    pub(super) strikes_coordinators: bool,
+    pub(super) has_coordinator_faults: bool,
     /// Whether records are deleted while they are only in memory.
     pub(super) deletes_cached: bool,
 }
 
 impl Profile {
-    pub(super) fn draw(random: &mut fastrand::Rng) -> Self {
+    pub(super) fn random(random: &mut fastrand::Rng) -> Self {
         let mut one_in = |count: u8| random.u8(..count) == 0;
         Self {
-            is_tight: one_in(4),
+            has_low_memory: one_in(4),
             is_overloaded: one_in(4),
             has_ambushes: one_in(3),
-            has_passing_topics: one_in(4),
-            strikes_coordinators: one_in(3),
+            has_transient_topics: one_in(4),
+            has_coordinator_faults: one_in(3),
             deletes_cached: one_in(4),
             lag_ms: [300, 1_200, MAX_LAG_MS][random.usize(..3)],
             slow_disks: Duration::from_millis([0, 0, 10, 50][random.usize(..4)]),
-            fault_every_ms: random.u64(600..1_800),
+            max_fault_interval_ms: random.u64(600..1_800),
         }
     }
 
     /// Returns the broker settings: timeouts short enough to expire within a history, and one
     /// coordinator for all groups.
     pub(super) fn settings(&self) -> String {
-        let memory = match self.is_tight {
+        let memory = match self.has_low_memory {
             true => "512KiB",
             false => "8MiB",
         };

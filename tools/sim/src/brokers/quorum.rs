@@ -19,26 +19,26 @@ struct State {
     /// The brokers that an operator asked to remove as voters, which may therefore stay non-voters.
     removal_requested: BTreeSet<BrokerId>,
     /// The number of voters that the operator's requests allow.
-    wanted: usize,
+    allowed_voters: usize,
 }
 
 impl QuorumRequests {
     /// Records the initial number of voters.
     pub(super) fn begins(&self, voters: usize) {
-        self.0.borrow_mut().wanted = voters.max(TARGET);
+        self.0.borrow_mut().allowed_voters = voters.max(TARGET);
     }
 
     /// Records a request to add or remove a voter.
     pub(super) fn record_request(&self, broker: BrokerId, votes: bool) {
         let mut state = self.0.borrow_mut();
         match votes {
-            true => state.wanted += 1,
+            true => state.allowed_voters += 1,
             false => drop(state.removal_requested.insert(broker)),
         }
     }
 
     /// Describes how the cluster differs from the state that it must converge to.
-    pub(super) fn missing(&self, cluster: &ClusterDescription) -> Option<String> {
+    pub(super) fn discrepancy(&self, cluster: &ClusterDescription) -> Option<String> {
         let ClusterDescription {
             quorum,
             brokers,
@@ -49,23 +49,26 @@ impl QuorumRequests {
         if !unhealthy.is_empty() || partitions.reassigning > 0 {
             return Some(format!("{partitions:?}, {unhealthy:?}"));
         }
-        let serves = |it: &&BrokerStanding| it.mode == BrokerMode::Active;
+        let is_active = |it: &&BrokerStanding| it.mode == BrokerMode::Active;
         let is_member = |id: BrokerId| quorum.iter().any(|member| member.broker == id);
-        let mut serving = brokers.iter().filter(serves);
+        let mut serving = brokers.iter().filter(is_active);
         if let Some(non_member) = serving.find(|it| !is_member(it.info.id)) {
             let id = non_member.info.id;
             return Some(format!("broker {id} is not a member of the quorum"));
         }
-        let stays = |id: BrokerId| brokers.iter().any(|it| it.info.id == id && !it.cordoned);
+        let is_uncordoned =
+            |id: BrokerId| brokers.iter().any(|it| it.info.id == id && !it.cordoned);
         let voters = quorum.iter().filter(|member| member.votes);
         let voters: BTreeSet<BrokerId> = voters.map(|member| member.broker).collect();
-        if let Some(leaver) = voters.iter().find(|id| !stays(**id)) {
-            return Some(format!("broker {leaver} is leaving but is still a voter"));
+        if let Some(departing) = voters.iter().find(|id| !is_uncordoned(**id)) {
+            return Some(format!(
+                "broker {departing} is leaving but is still a voter"
+            ));
         }
         // Replicated topics have three replicas, so a broker can be drained only if three others
         // remain.
-        let staying = brokers.iter().filter(serves).filter(|it| !it.cordoned);
-        if staying.clone().count() >= TARGET
+        let available = brokers.iter().filter(is_active).filter(|it| !it.cordoned);
+        if available.clone().count() >= TARGET
             && let Some(full) = brokers.iter().find(|it| it.cordoned && it.replicas > 0)
         {
             let (id, replicas) = (full.info.id, full.replicas);
@@ -74,16 +77,16 @@ impl QuorumRequests {
             ));
         }
         let state = self.0.borrow();
-        let could = staying
+        let eligible = available
             .map(|it| it.info.id)
             .filter(|id| voters.contains(id) || !state.removal_requested.contains(id));
         // Two voters tolerate no more failures than one.
-        let min = match could.count().min(TARGET) {
+        let min = match eligible.count().min(TARGET) {
             2 => 1,
             count => count,
         };
         // A lost voter may return while another replaces it.
-        let is_well = (min..=state.wanted + 1).contains(&voters.len());
+        let is_well = (min..=state.allowed_voters + 1).contains(&voters.len());
         (!is_well).then(|| format!("the voters are {voters:?}"))
     }
 }

@@ -42,7 +42,7 @@ pub(super) async fn compare(setting: ClientContext, partitions: i32) {
 }
 
 /// Reads all undeleted records from every replica and checks them against the ledger.
-pub(super) async fn read_kept(setting: ClientContext) {
+pub(super) async fn read_retained(setting: ClientContext) {
     for partition in 0..setting.partitions {
         for broker in replicas_of(&setting, partition).await {
             read_replica(&setting, broker, partition).await;
@@ -55,9 +55,9 @@ async fn replicas_of(setting: &ClientContext, partition: i32) -> Vec<SocketAddr>
         let metadata = setting.client.metadata(setting.topic).await;
         let topics = metadata.into_iter().flat_map(|it| it.topics);
         let mut partitions = topics.flat_map(|topic| topic.partitions);
-        if let Some(known) = partitions.find(|it| it.partition_index == partition) {
+        if let Some(entry) = partitions.find(|it| it.partition_index == partition) {
             let at = |id: &i32| usize::try_from(*id).expect("brokers have numbers") - 1;
-            let replicas = known.replica_nodes.iter();
+            let replicas = entry.replica_nodes.iter();
             return replicas.map(|id| setting.client.brokers[at(id)]).collect();
         }
         pause().await;
@@ -67,7 +67,7 @@ async fn replicas_of(setting: &ClientContext, partition: i32) -> Vec<SocketAddr>
 async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i32) {
     let ledger = &setting.ledger;
     let (mut from, end) = (
-        ledger.kept_from(partition),
+        ledger.retained_from(partition),
         ledger.acknowledged_end(partition),
     );
     while from < end {
@@ -95,8 +95,8 @@ async fn read_replica(setting: &ClientContext, broker: SocketAddr, partition: i3
         };
         match Fetched::take(data, from, IsolationLevel::All) {
             Ok(fetched) => {
-                for taken in &fetched.records {
-                    ledger.read(partition, taken.offset, taken.sent);
+                for record in &fetched.records {
+                    ledger.read(partition, record.offset, record.sent);
                 }
                 if fetched.next == from {
                     pause().await;

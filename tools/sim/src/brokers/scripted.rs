@@ -12,7 +12,7 @@ use super::machine::Machine;
 pub(super) const CLIENT: ProcessId = ProcessId(100);
 
 /// The virtual time after which a wait fails.
-pub(super) const LIMIT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Little memory keeps the journal files small.
 pub(super) const LITTLE_MEMORY: &str = "shard.memory.bytes = \"8MiB\"";
@@ -56,7 +56,7 @@ impl ScriptedCluster {
 
     /// Advances time until a client has done `work`.
     pub(super) fn complete<T: 'static>(&self, work: impl Future<Output = T> + 'static) -> T {
-        self.complete_within(LIMIT, work)
+        self.complete_within(TIMEOUT, work)
     }
 
     pub(super) fn complete_within<T: 'static>(

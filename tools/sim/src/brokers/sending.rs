@@ -10,7 +10,7 @@ use super::client::{Link, UNANSWERED, pause};
 use super::ledger::RecordId;
 use super::producer::request;
 use super::setting::{ClientContext, TOPIC};
-use super::transactions::Name;
+use super::transactions::TransactionName;
 
 /// A batch's records and base sequence.
 pub(super) struct Batch {
@@ -77,7 +77,7 @@ impl PendingBatches {
     pub(super) async fn receive_responses(
         &mut self,
         setting: &ClientContext,
-        name: Name,
+        name: TransactionName,
         version: i16,
     ) -> Result<(), ErrorCode> {
         let Some(mut link) = self.link.take() else {
@@ -87,7 +87,7 @@ impl PendingBatches {
             let response = match link.receive::<ProduceRequest>(version, UNANSWERED).await {
                 Ok(response) => response,
                 Err(reason) => {
-                    setting.unanswered(reason, "a transactional producer");
+                    setting.on_timeout(reason, "a transactional producer");
                     return Ok(());
                 }
             };
@@ -106,7 +106,7 @@ impl PendingBatches {
                     for (at, sent) in (0..).zip(&batch.records) {
                         let offset = base.map(|base| base + at);
                         setting.ledger.acknowledged(self.partition, *sent, offset);
-                        setting.transactions.stored(name, self.partition, *sent);
+                        setting.transactions.record_ack(name, self.partition, *sent);
                     }
                     self.batches.pop_front();
                 }

@@ -17,7 +17,7 @@ use crate::trace::Violation;
 pub(super) const TOPIC: &str = "orders";
 
 /// A topic with one partition and a single replica.
-pub(super) const ALONE: &str = "alone";
+pub(super) const UNREPLICATED_TOPIC: &str = "alone";
 
 /// The clients' shared configuration and checkers.
 #[derive(Clone)]
@@ -42,13 +42,13 @@ pub(super) struct ClientContext {
     /// distinguish.
     pub(super) fault_target: Rc<Cell<Option<SocketAddr>>>,
     /// Whether group members request such faults.
-    pub(super) strikes_coordinators: bool,
+    pub(super) has_coordinator_faults: bool,
     /// The padding of a long record in bytes.
     pub(super) padding: usize,
     /// How many of the next records are long.
     pub(super) long_records: Rc<Cell<u64>>,
     /// The longest pause of a producer between two batches, in milliseconds.
-    pub(super) longest_pause_ms: u64,
+    pub(super) max_pause_ms: u64,
     /// The maximum wait of a fetch in the final comparison of the replicas. Without one, a fetch
     /// from the bucket returns before its records are loaded.
     pub(super) final_fetch_wait: Duration,
@@ -56,7 +56,7 @@ pub(super) struct ClientContext {
 
 impl ClientContext {
     /// Returns the same setting for another topic, with new checkers.
-    pub(super) fn around(&self, topic: &'static str) -> Self {
+    pub(super) fn for_topic(&self, topic: &'static str) -> Self {
         Self {
             topic,
             ledger: Rc::default(),
@@ -67,9 +67,9 @@ impl ClientContext {
 
     /// Returns the padding for the next record in bytes.
     pub(super) fn next_padding(&self) -> usize {
-        let left = self.long_records.get();
-        self.long_records.set(left.saturating_sub(1));
-        if left > 0 { self.padding } else { 0 }
+        let remaining = self.long_records.get();
+        self.long_records.set(remaining.saturating_sub(1));
+        if remaining > 0 { self.padding } else { 0 }
     }
 
     pub(super) fn note(&self, result: Result<(), Violation>) {
@@ -78,8 +78,8 @@ impl ClientContext {
 
     /// Handles a missing response after a timeout. This is a violation unless the connection was
     /// lost.
-    pub(super) fn unanswered(&self, reason: NoResponse, client_name: &str) {
-        if reason == NoResponse::Silence {
+    pub(super) fn on_timeout(&self, reason: NoResponse, client_name: &str) {
+        if reason == NoResponse::TimedOut {
             let violation =
                 format!("{client_name} got no response, although its connection is intact");
             self.ledger.note(Err(Violation(violation)));

@@ -9,24 +9,24 @@ use super::history::{CLIENTS, History};
 use crate::trace::{Violation, ensure};
 
 /// The time for work in progress to finish after the last client stops.
-const SETTLES: Duration = Duration::from_secs(2);
+const QUIESCE_TIME: Duration = Duration::from_secs(2);
 
 /// The duration of the measurement.
-const LISTENS: Duration = Duration::from_secs(2);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(2);
 
 /// The maximum task polls per broker per second.
 const MAX_STEPS: u64 = 2_000;
 
 impl History {
     /// Stops all clients and checks that the brokers are idle.
-    pub(super) fn check_silence(&self) -> Result<(), Violation> {
+    pub(super) fn check_idle(&self) -> Result<(), Violation> {
         for client in CLIENTS..=self.last_client() {
             self.world.end(ProcessId(client));
         }
-        self.pass(SETTLES)?;
+        self.advance(QUIESCE_TIME)?;
         let before = self.world.polls();
-        self.pass(LISTENS)?;
-        let steps = (self.world.polls() - before) / LISTENS.as_secs();
+        self.advance(MEASUREMENT_TIME)?;
+        let steps = (self.world.polls() - before) / MEASUREMENT_TIME.as_secs();
         let brokers = self.brokers() as u64;
         tracing::debug!(steps, brokers, "steps in one idle second");
         ensure!(

@@ -23,19 +23,19 @@ use super::topics::{code_of, produce_filler};
 use crate::trace::{Violation, ensure};
 
 /// The fault-free time before the fault and after the cluster has recovered.
-const HEALTHY: Duration = Duration::from_secs(2);
+const HEALTHY_PERIOD: Duration = Duration::from_secs(2);
 
 /// How long a fault lasts.
 const FAULT_DURATION: Duration = Duration::from_secs(18);
 
 /// After this, the median wait beside a slow disk is at most twice the healthy one.
-const SLOW_DISK_SETTLES: Duration = Duration::from_secs(15);
+const SLOW_DISK_SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// Longer than `replica.lag.time.max.ms`.
-const QUIET: Duration = Duration::from_secs(32);
+const QUIET_PERIOD: Duration = Duration::from_secs(32);
 
 /// All replicas are in sync again within this time after the fault.
-const RECOVERY: Duration = Duration::from_secs(20);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `request.timeout.ms` of librdkafka.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,7 +84,7 @@ impl Trial {
         [Self::CutLink, Self::HungDisk, Self::FullDisk, Self::CutOff];
 
     /// The trial of a seed, and whether it has transactions.
-    fn of(seed: u64) -> (Self, bool) {
+    fn from_seed(seed: u64) -> (Self, bool) {
         let round = Self::ALL.len() as u64 + 1;
         match Self::ALL.get((seed % round) as usize) {
             Some(trial) => (*trial, false),
@@ -132,11 +132,11 @@ impl History {
         seed: u64,
         random: &mut fastrand::Rng,
     ) -> Result<u64, Violation> {
-        let (trial, has_transactions) = Trial::of(seed);
+        let (trial, has_transactions) = Trial::from_seed(seed);
         let victim = random.usize(..self.machines.len());
         let (faulty, other) = (&self.machines[victim], &self.machines[(victim + 1) % 3]);
         tracing::debug!(?trial, broker = %faulty.id, "starting a history");
-        self.pass(HEALTHY)?;
+        self.advance(HEALTHY_PERIOD)?;
         if trial == Trial::LongAbsence {
             return self.try_long_absence(faulty, random);
         }
@@ -150,17 +150,17 @@ impl History {
         }
         for producer in (0..TRANSACTORS).filter(|_| has_transactions) {
             let (producers, age) = (Rc::clone(&producers), Rc::clone(&self.setting.age));
-            let begins = move || producers.begin(age.get());
+            let start_timer = move || producers.begin(age.get());
             let setting = self.setting.clone();
-            self.client(steady_transactions::run(setting, producer, begins));
+            self.client(steady_transactions::run(setting, producer, start_timer));
         }
         let mut sets = InSyncSets::default();
-        self.watch(HEALTHY, &mut sets)?;
+        self.watch(HEALTHY_PERIOD, &mut sets)?;
         let (started_at, retries) = (self.world.age(), producers.retries.get());
         self.begin_trial(trial, faulty, other, &producers);
         self.watch(
             if trial == Trial::QuietPeriod {
-                QUIET
+                QUIET_PERIOD
             } else {
                 FAULT_DURATION
             },
@@ -168,17 +168,17 @@ impl History {
         )?;
         let ended = self.world.age();
         producers.are_paused.set(false);
-        self.watch(HEALTHY, &mut sets)?;
-        self.make_healthy();
+        self.watch(HEALTHY_PERIOD, &mut sets)?;
+        self.heal();
         while sets.newest.values().any(|(_, in_sync)| in_sync.len() < 3) {
             ensure!(
-                self.world.age() < ended + RECOVERY,
+                self.world.age() < ended + RECOVERY_TIMEOUT,
                 "{trial:?}: not all replicas are back in sync: {:?}",
                 sets.newest
             );
             self.watch(CHECK_INTERVAL, &mut sets)?;
         }
-        self.watch(HEALTHY, &mut sets)?;
+        self.watch(HEALTHY_PERIOD, &mut sets)?;
         let longest = producers
             .waits_in(started_at..Duration::MAX, self.world.age())
             .pop();
@@ -207,7 +207,7 @@ impl History {
             };
             let (healthy, slow) = (
                 median(Duration::ZERO..started_at),
-                median(started_at + SLOW_DISK_SETTLES..ended),
+                median(started_at + SLOW_DISK_SETTLE_TIME..ended),
             );
             ensure!(
                 slow <= 2 * healthy,
@@ -222,7 +222,11 @@ impl History {
             self.world.cut(faulty.process, other.process);
             self.world.cut(other.process, faulty.process);
         };
-        let slow_down_all = |by| self.machines.iter().for_each(|it| it.pace.slow_down(by));
+        let slow_down_all = |extra_latency| {
+            self.machines
+                .iter()
+                .for_each(|it| it.pace.slow_down(extra_latency))
+        };
         let fault = match trial {
             Trial::QuietPeriod => {
                 producers.are_paused.set(true);
@@ -261,7 +265,7 @@ impl History {
         self.setting.faults.borrow_mut().add(fault);
     }
 
-    fn make_healthy(&self) {
+    fn heal(&self) {
         self.world.heal_network();
         for machine in &self.machines {
             machine.pace.hang(false);
@@ -274,7 +278,7 @@ impl History {
     fn watch(&self, time: Duration, sets: &mut InSyncSets) -> Result<(), Violation> {
         let end = self.world.age() + time;
         while self.world.age() < end {
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
             let topic = self.setting.topic;
             for replica in self.machines.iter().flat_map(|it| it.replicas(topic)) {
                 let (partition, state) = (replica.log.partition, replica.state);
@@ -293,16 +297,16 @@ impl History {
 impl Producers {
     /// Starts timing a wait at virtual time `age`. Calling the returned closure ends it.
     fn begin(self: &Rc<Self>, age: Duration) -> impl FnOnce() + use<> {
-        let (sent, place, all) = (now(), self.waits.borrow().len(), Rc::clone(self));
+        let (sent, index, producers) = (now(), self.waits.borrow().len(), Rc::clone(self));
         self.waits.borrow_mut().push((age, None));
-        move || all.waits.borrow_mut()[place].1 = Some(elapsed(sent))
+        move || producers.waits.borrow_mut()[index].1 = Some(elapsed(sent))
     }
 
     /// Returns the waits of the records first sent in this span, shortest first. An unfinished wait
     /// counts until `now`.
     fn waits_in(&self, span: std::ops::Range<Duration>, now: Duration) -> Vec<Duration> {
-        let all = self.waits.borrow();
-        let sent = all.iter().filter(|(at, _)| span.contains(at));
+        let all_waits = self.waits.borrow();
+        let sent = all_waits.iter().filter(|(at, _)| span.contains(at));
         let mut waits: Vec<_> = sent.map(|(at, wait)| wait.unwrap_or(now - *at)).collect();
         waits.sort_unstable();
         waits
@@ -327,8 +331,12 @@ async fn produce(setting: ClientContext, partition: i32, producers: Rc<Producers
 }
 
 /// Makes one attempt. The connection is kept as long as its broker reports itself as the leader.
-async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) -> Option<()> {
-    let mut link = match kept.take() {
+async fn send(
+    setting: &ClientContext,
+    partition: i32,
+    cached_link: &mut Option<Link>,
+) -> Option<()> {
+    let mut link = match cached_link.take() {
         Some(link) => link,
         None => setting.client.leader(setting.topic, partition).await?.0,
     };
@@ -336,24 +344,28 @@ async fn send(setting: &ClientContext, partition: i32, kept: &mut Option<Link>) 
     request.timeout_ms = i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let code = code_of(&link.call_within(PRODUCE, request, REQUEST_TIMEOUT).await?);
     let is_stored = code == millrace_model::ErrorCode::None;
-    if is_stored || names_itself(setting, partition, &mut link).await? {
-        *kept = Some(link);
+    if is_stored || reports_itself_as_leader(setting, partition, &mut link).await? {
+        *cached_link = Some(link);
     }
     is_stored.then_some(())
 }
 
-async fn names_itself(setting: &ClientContext, partition: i32, link: &mut Link) -> Option<bool> {
-    let all = MetadataRequest {
+async fn reports_itself_as_leader(
+    setting: &ClientContext,
+    partition: i32,
+    link: &mut Link,
+) -> Option<bool> {
+    let request = MetadataRequest {
         topics: None,
         ..MetadataRequest::default()
     };
-    let metadata = link.call(METADATA, all).await?;
+    let metadata = link.call(METADATA, request).await?;
     let mut topics = metadata.topics.iter();
     let topic = topics.find(|it| it.name.as_deref() == Some(setting.topic))?;
-    let known = topic
+    let entry = topic
         .partitions
         .iter()
         .find(|it| it.partition_index == partition)?;
-    let leader = usize::try_from(known.leader_id - 1).ok()?;
+    let leader = usize::try_from(entry.leader_id - 1).ok()?;
     Some(setting.client.brokers[leader] == link.to())
 }

@@ -11,7 +11,7 @@ use super::coordinator::Coordinator;
 use super::producer::request;
 use super::setting::ClientContext;
 use super::topics::code_of;
-use super::transactions::Name;
+use super::transactions::TransactionName;
 
 const INIT_PRODUCER_ID: i16 = 4;
 
@@ -19,12 +19,12 @@ const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;
 const END: i16 = 5;
 
-/// Runs transactions forever. Calls `begins` before each one, and the closure that it returns after
+/// Runs transactions forever. Calls `start_timer` before each one, and the closure that it returns after
 /// the commit.
 pub(super) async fn run<Done: FnOnce()>(
     setting: ClientContext,
     producer: u32,
-    begins: impl Fn() -> Done,
+    start_timer: impl Fn() -> Done,
 ) {
     let id = format!("steady-{producer}");
     let mut coordinator = Coordinator::new(&setting.client, CoordinatorType::Transactions, &id);
@@ -39,14 +39,14 @@ pub(super) async fn run<Done: FnOnce()>(
         (_, code) => panic!("{id} gets no producer id: {code:?}"),
     };
     for number in 0.. {
-        let done = begins();
+        let done = start_timer();
         let stamp = ProducerStamp {
             id: ProducerId(identity.0),
             epoch: ProducerEpoch(identity.1),
             base_sequence: Sequence(0),
         };
         for partition in 0..setting.partitions {
-            let name = Name { producer, number };
+            let name = TransactionName { producer, number };
             while write(&setting, partition, &id, stamp, name).await != Some(ErrorCode::None) {
                 pause().await;
             }
@@ -71,7 +71,7 @@ async fn write(
     partition: i32,
     id: &str,
     stamp: ProducerStamp,
-    name: Name,
+    name: TransactionName,
 ) -> Option<ErrorCode> {
     let (mut link, _) = setting.client.leader(setting.topic, partition).await?;
     let records = std::iter::once(name.record(0));

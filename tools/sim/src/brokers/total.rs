@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use super::history::{Load, Summary, run_history};
 use crate::Failure;
-use crate::runner::each_seed;
+use crate::runner::for_each_seed;
 
 /// The combined results of many histories.
 #[derive(Clone, Debug, Default)]
@@ -67,6 +67,6 @@ pub fn run_many(
         total.lock().expect(UNPOISONED).add(&summary);
         Ok(())
     };
-    each_seed(run, first, histories, jobs, done)?;
+    for_each_seed(run, first, histories, jobs, done)?;
     Ok(total.into_inner().expect(UNPOISONED))
 }

@@ -25,14 +25,14 @@ const RECORDS: u64 = 1_000;
 
 /// A transaction's identity: its producer and its number in that producer's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Name {
+pub(super) struct TransactionName {
     pub(super) producer: u32,
     pub(super) number: u64,
 }
 
-impl Name {
+impl TransactionName {
     /// Returns a record's transaction, or `None` if the record is not transactional.
-    fn of(sent: RecordId) -> Option<Self> {
+    fn from_record(sent: RecordId) -> Option<Self> {
         (sent.producer >= FIRST_PRODUCER).then_some(Self {
             producer: sent.producer,
             number: sent.number / RECORDS,
@@ -82,15 +82,19 @@ struct Partition {
 /// The checker for transactions.
 #[derive(Default)]
 pub(super) struct Transactions {
-    known: RefCell<BTreeMap<Name, Transaction>>,
+    by_name: RefCell<BTreeMap<TransactionName, Transaction>>,
     partitions: RefCell<BTreeMap<i32, Partition>>,
     identities: RefCell<BTreeSet<(i64, i16)>>,
 }
 
 impl Transactions {
-    fn of<T>(&self, name: Name, change: impl FnOnce(&mut Transaction) -> T) -> T {
-        let mut known = self.known.borrow_mut();
-        change(known.entry(name).or_insert_with(|| Transaction {
+    fn with_transaction<T>(
+        &self,
+        name: TransactionName,
+        change: impl FnOnce(&mut Transaction) -> T,
+    ) -> T {
+        let mut by_name = self.by_name.borrow_mut();
+        change(by_name.entry(name).or_insert_with(|| Transaction {
             outcome: TransactionOutcome::Open,
             records: BTreeSet::new(),
             has_offset: false,
@@ -98,26 +102,28 @@ impl Transactions {
     }
 
     /// Records that a record was acknowledged.
-    pub(super) fn stored(&self, name: Name, partition: i32, sent: RecordId) {
-        self.of(name, |known| known.records.insert((partition, sent)));
+    pub(super) fn record_ack(&self, name: TransactionName, partition: i32, sent: RecordId) {
+        self.with_transaction(name, |transaction| {
+            transaction.records.insert((partition, sent))
+        });
     }
 
     /// Records that the transaction commits its number as its group's offset.
-    pub(super) fn has_offset(&self, name: Name) {
-        self.of(name, |known| known.has_offset = true);
+    pub(super) fn has_offset(&self, name: TransactionName) {
+        self.with_transaction(name, |transaction| transaction.has_offset = true);
     }
 
     /// Records a commit request. From now on the transaction may be committed.
-    pub(super) fn record_commit_request(&self, name: Name) {
-        self.of(name, |known| {
-            known.outcome = TransactionOutcome::CommitRequested
+    pub(super) fn record_commit_request(&self, name: TransactionName) {
+        self.with_transaction(name, |transaction| {
+            transaction.outcome = TransactionOutcome::CommitRequested
         });
     }
 
     /// Records the outcome that was reported to the producer.
-    pub(super) fn ended(&self, name: Name, is_committed: bool) {
-        self.of(name, |known| {
-            known.outcome = match is_committed {
+    pub(super) fn ended(&self, name: TransactionName, is_committed: bool) {
+        self.with_transaction(name, |transaction| {
+            transaction.outcome = match is_committed {
                 true => TransactionOutcome::Committed,
                 false => TransactionOutcome::Aborted,
             }
@@ -125,7 +131,7 @@ impl Transactions {
     }
 
     /// Checks a newly assigned producer id and epoch.
-    pub(super) fn given(&self, id: i64, epoch: i16) -> Result<(), Violation> {
+    pub(super) fn check_identity(&self, id: i64, epoch: i16) -> Result<(), Violation> {
         let mut identities = self.identities.borrow_mut();
         let last = identities.range((id, i16::MIN)..=(id, i16::MAX)).last();
         if let Some((_, last)) = last {
@@ -139,29 +145,29 @@ impl Transactions {
     }
 
     /// Checks the offset fetched for a producer's group while the producer had no open transaction.
-    pub(super) fn found_offset(&self, producer: u32, offset: i64) -> Result<(), Violation> {
-        let all = |number| Name { producer, number };
-        let mut known = self.known.borrow_mut();
-        for (name, known) in known.range_mut(all(0)..=all(u64::MAX)) {
+    pub(super) fn check_fetched_offset(&self, producer: u32, offset: i64) -> Result<(), Violation> {
+        let name_of = |number| TransactionName { producer, number };
+        let mut by_name = self.by_name.borrow_mut();
+        for (name, by_name) in by_name.range_mut(name_of(0)..=name_of(u64::MAX)) {
             let is_at = i64::try_from(name.number) == Ok(offset);
             if is_at {
                 ensure!(
-                    known.has_offset
+                    by_name.has_offset
                         && matches!(
-                            known.outcome,
+                            by_name.outcome,
                             TransactionOutcome::CommitRequested | TransactionOutcome::Committed
                         ),
                     "a group's offset is {offset}, but {name:?} is {:?}",
-                    known.outcome
+                    by_name.outcome
                 );
-                known.outcome = TransactionOutcome::Committed;
+                by_name.outcome = TransactionOutcome::Committed;
             }
-            if known.has_offset && i64::try_from(name.number).is_ok_and(|at| at > offset) {
+            if by_name.has_offset && i64::try_from(name.number).is_ok_and(|at| at > offset) {
                 ensure!(
-                    known.outcome != TransactionOutcome::Committed,
+                    by_name.outcome != TransactionOutcome::Committed,
                     "a group's offset is {offset}, but {name:?} is committed"
                 );
-                known.outcome = TransactionOutcome::Aborted;
+                by_name.outcome = TransactionOutcome::Aborted;
             }
         }
         Ok(())
@@ -176,34 +182,34 @@ impl Transactions {
         fetched: &Fetched,
     ) -> Result<(), Violation> {
         let mut partitions = self.partitions.borrow_mut();
-        let known = partitions.entry(partition).or_default();
+        let state = partitions.entry(partition).or_default();
         if view == IsolationLevel::All {
-            known.markers.extend(fetched.markers.iter().copied());
+            state.markers.extend(fetched.markers.iter().copied());
             return Ok(());
         }
-        for taken in &fetched.records {
-            if let Some(name) = Name::of(taken.sent) {
-                let outcome = self.of(name, |known| known.outcome);
+        for record in &fetched.records {
+            if let Some(name) = TransactionName::from_record(record.sent) {
+                let outcome = self.with_transaction(name, |state| state.outcome);
                 ensure!(
                     matches!(
                         outcome,
                         TransactionOutcome::CommitRequested | TransactionOutcome::Committed
                     ),
-                    "partition {partition}: a read_committed consumer received {taken:?}, but \
+                    "partition {partition}: a read_committed consumer received {record:?}, but \
                      {name:?} is {outcome:?}"
                 );
             }
-            let first = (*taken, high_watermark);
-            known.committed.insert(taken.offset, first);
+            let first = (*record, high_watermark);
+            state.committed.insert(record.offset, first);
         }
-        known.end = fetched.next;
+        state.end = fetched.next;
         Ok(())
     }
 
     /// Returns the position of the `read_committed` consumer.
     pub(super) fn end(&self, partition: i32) -> u64 {
         let partitions = self.partitions.borrow();
-        partitions.get(&partition).map_or(0, |known| known.end)
+        partitions.get(&partition).map_or(0, |state| state.end)
     }
 
     /// Compares another consumer's fetch at `from` with what the first one received.
@@ -214,31 +220,31 @@ impl Transactions {
         fetched: &Fetched,
     ) -> Result<(), Violation> {
         let partitions = self.partitions.borrow();
-        let Some(known) = partitions.get(&partition) else {
+        let Some(state) = partitions.get(&partition) else {
             return Ok(());
         };
-        let end = fetched.next.min(known.end);
+        let end = fetched.next.min(state.end);
         if end <= from {
             return Ok(());
         }
-        let expected = known
+        let expected = state
             .committed
             .range(from..end)
-            .map(|(_, (taken, _))| taken);
-        let found = fetched
+            .map(|(_, (record, _))| record);
+        let actual = fetched
             .records
             .iter()
-            .take_while(|taken| taken.offset < end);
+            .take_while(|record| record.offset < end);
         let expected: BTreeMap<u64, &ConsumedRecord> =
-            expected.map(|taken| (taken.offset, taken)).collect();
-        let found: BTreeMap<u64, &ConsumedRecord> =
-            found.map(|taken| (taken.offset, taken)).collect();
-        let missing = expected.iter().find(|(at, _)| !found.contains_key(at));
+            expected.map(|record| (record.offset, record)).collect();
+        let actual: BTreeMap<u64, &ConsumedRecord> =
+            actual.map(|record| (record.offset, record)).collect();
+        let missing = expected.iter().find(|(at, _)| !actual.contains_key(at));
         ensure!(
             missing.is_none(),
             "partition {partition} from offset {from}: a read_committed consumer missed {missing:?}"
         );
-        let unexpected = found.iter().find(|(at, it)| expected.get(at) != Some(it));
+        let unexpected = actual.iter().find(|(at, it)| expected.get(at) != Some(it));
         ensure!(
             unexpected.is_none(),
             "partition {partition} from offset {from}: one read_committed consumer received \
@@ -249,8 +255,8 @@ impl Transactions {
 
     /// Returns the number of non-empty transactions that their producers know to be committed.
     pub(super) fn committed(&self) -> u64 {
-        let known = self.known.borrow();
-        let committed = known
+        let by_name = self.by_name.borrow();
+        let committed = by_name
             .values()
             .filter(|it| it.outcome == TransactionOutcome::Committed);
         committed.filter(|it| !it.records.is_empty()).count() as u64
@@ -259,38 +265,38 @@ impl Transactions {
     /// Audits all transactions after everything has been read.
     pub(super) fn audit(&self, ledger: &Ledger) -> Result<(), Violation> {
         let partitions = self.partitions.borrow();
-        let mut seen: BTreeMap<Name, BTreeSet<(i32, RecordId)>> = BTreeMap::new();
-        for (partition, known) in &*partitions {
-            known.check_markers(*partition)?;
-            for (taken, _) in known.committed.values() {
-                if let Some(name) = Name::of(taken.sent) {
+        let mut seen: BTreeMap<TransactionName, BTreeSet<(i32, RecordId)>> = BTreeMap::new();
+        for (partition, state) in &*partitions {
+            state.check_markers(*partition)?;
+            for (record, _) in state.committed.values() {
+                if let Some(name) = TransactionName::from_record(record.sent) {
                     let is_new = seen
                         .entry(name)
                         .or_default()
-                        .insert((*partition, taken.sent));
-                    ensure!(is_new, "partition {partition}: {taken:?} is duplicated");
+                        .insert((*partition, record.sent));
+                    ensure!(is_new, "partition {partition}: {record:?} is duplicated");
                 }
             }
         }
-        for (name, known) in &*self.known.borrow() {
+        for (name, state) in &*self.by_name.borrow() {
             let seen = seen.remove(name).unwrap_or_default();
-            let is_right = match known.outcome {
+            let is_right = match state.outcome {
                 TransactionOutcome::Open | TransactionOutcome::Aborted => seen.is_empty(),
-                TransactionOutcome::CommitRequested => seen.is_empty() || seen == known.records,
-                TransactionOutcome::Committed => seen == known.records,
+                TransactionOutcome::CommitRequested => seen.is_empty() || seen == state.records,
+                TransactionOutcome::Committed => seen == state.records,
             };
             ensure!(
                 is_right,
                 "{name:?} is {:?} and has {:?}; read_committed consumers received {seen:?}",
-                known.outcome,
-                known.records
+                state.outcome,
+                state.records
             );
         }
         let mut missing = None;
-        ledger.each(|partition, offset, sent| {
-            let known = partitions.get(&partition);
-            let is_there = known.is_some_and(|known| known.committed.contains_key(&offset));
-            if Name::of(sent).is_none() && !is_there {
+        ledger.for_each_record(|partition, offset, sent| {
+            let state = partitions.get(&partition);
+            let is_present = state.is_some_and(|state| state.committed.contains_key(&offset));
+            if TransactionName::from_record(sent).is_none() && !is_present {
                 missing.get_or_insert((partition, offset, sent));
             }
         });
@@ -306,15 +312,15 @@ impl Partition {
     /// Checks that transactional records were returned only with a high watermark above their
     /// marker.
     fn check_markers(&self, partition: i32) -> Result<(), Violation> {
-        for (offset, (taken, high_watermark)) in &self.committed {
-            if Name::of(taken.sent).is_none() {
+        for (offset, (record, high_watermark)) in &self.committed {
+            if TransactionName::from_record(record.sent).is_none() {
                 continue;
             }
-            let mut later = self.markers.range(offset..);
-            let marker = later.find(|(_, producer)| **producer == taken.producer_id);
+            let mut later_markers = self.markers.range(offset..);
+            let marker = later_markers.find(|(_, producer)| **producer == record.producer_id);
             ensure!(
                 marker.is_some_and(|(marker, _)| marker < high_watermark),
-                "partition {partition}: a read_committed consumer received {taken:?} at high \
+                "partition {partition}: a read_committed consumer received {record:?} at high \
                  watermark {high_watermark}, but the transaction ends with {marker:?}"
             );
         }

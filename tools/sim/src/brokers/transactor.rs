@@ -21,7 +21,7 @@ use super::producer::request;
 use super::requests;
 use super::sending::{Batch, PendingBatches, SendParams};
 use super::setting::{ClientContext, TOPIC};
-use super::transactions::Name;
+use super::transactions::TransactionName;
 use crate::trace::Violation;
 
 const INIT_PRODUCER_ID: i16 = 4;
@@ -86,7 +86,7 @@ enum Plan {
 }
 
 impl Plan {
-    fn draw() -> Self {
+    fn random() -> Self {
         match random() % 16 {
             0..=9 => Self::Commit,
             10..=11 => Self::Abort,
@@ -100,7 +100,7 @@ impl Plan {
 /// The producer's next step after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextStep {
-    GoesOn,
+    Continue,
     /// The producer reinitializes its transactional id, fencing its previous instance.
     Reinitializes,
 }
@@ -128,7 +128,7 @@ pub(super) struct Transactor {
     /// The number of the next transaction.
     next: u64,
     /// The fenced previous instance of this producer, and its next sequence.
-    ghost: Option<(Identity, i32)>,
+    zombie: Option<(Identity, i32)>,
 }
 
 impl Transactor {
@@ -145,7 +145,7 @@ impl Transactor {
             identity: Identity { id: -1, epoch: -1 },
             sequences: BTreeMap::new(),
             next: 0,
-            ghost: None,
+            zombie: None,
             id,
             setting: setting.clone(),
         }
@@ -157,13 +157,13 @@ impl Transactor {
             let sequence = self.sequences.get(&0).copied().unwrap_or(0);
             let before = (self.identity, sequence);
             self.timeout = MIN_TIMEOUT + Duration::from_millis(random() % LONGER_MS);
-            self.begin(Identity { id: -1, epoch: -1 }).await;
+            self.init_producer_id(Identity { id: -1, epoch: -1 }).await;
             self.check_stable_offset().await;
-            self.ghost = Some(before).filter(|(before, _)| before.id >= 0);
+            self.zombie = Some(before).filter(|(before, _)| before.id >= 0);
             if random().is_multiple_of(8) {
                 self.act_as_zombie().await;
             }
-            while !self.setting.is_quiet.get() && self.transact().await == NextStep::GoesOn {
+            while !self.setting.is_quiet.get() && self.transact().await == NextStep::Continue {
                 sleep(Duration::from_millis(random() % 20)).await;
             }
             self.coordinator.forget();
@@ -172,14 +172,14 @@ impl Transactor {
         self.check_stable_offset().await;
     }
 
-    fn violate(&self, what: &str) {
+    fn report_violation(&self, message: &str) {
         let (number, flow) = (self.number, self.flow);
-        let what = format!("producer {number} in the flow {flow:?} {what}");
-        self.setting.note(Err(Violation(what)));
+        let message = format!("producer {number} in the flow {flow:?} {message}");
+        self.setting.note(Err(Violation(message)));
     }
 
     /// Initializes the transactional id, either as a new instance or as the producer `before`.
-    async fn begin(&mut self, before: Identity) {
+    async fn init_producer_id(&mut self, before: Identity) {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
@@ -187,14 +187,14 @@ impl Transactor {
             producer_epoch: before.epoch,
         };
         match self.coordinator.call(INIT_PRODUCER_ID, request).await {
-            (Response::InitProducerId(given), ErrorCode::None) => {
-                self.become_next(given.producer_id, given.producer_epoch);
+            (Response::InitProducerId(initialized), ErrorCode::None) => {
+                self.adopt_identity(initialized.producer_id, initialized.producer_epoch);
             }
-            (_, code) => self.violate(&format!("cannot begin after {before:?}: {code:?}")),
+            (_, code) => self.report_violation(&format!("cannot begin after {before:?}: {code:?}")),
         }
     }
 
-    fn become_next(&mut self, id: i64, epoch: i16) {
+    fn adopt_identity(&mut self, id: i64, epoch: i16) {
         tracing::debug!(
             number = self.number,
             id,
@@ -202,13 +202,13 @@ impl Transactor {
             "a producer received an epoch"
         );
         self.setting
-            .note(self.setting.transactions.given(id, epoch));
+            .note(self.setting.transactions.check_identity(id, epoch));
         self.identity = Identity { id, epoch };
         self.sequences.clear();
     }
 
     async fn transact(&mut self) -> NextStep {
-        let (plan, started_at) = (Plan::draw(), now());
+        let (plan, started_at) = (Plan::random(), now());
         let name = self.next_name();
         tracing::debug!(?name, ?plan, flow = ?self.flow, "a transaction begins");
         let written = self.write(name, plan).await;
@@ -252,10 +252,10 @@ impl Transactor {
         }
     }
 
-    fn next_name(&mut self) -> Name {
+    fn next_name(&mut self) -> TransactionName {
         let number = self.next;
         self.next += 1;
-        Name {
+        TransactionName {
             producer: self.number,
             number,
         }
@@ -266,7 +266,7 @@ impl Transactor {
     fn check_expected(&self, code: ErrorCode, age: Duration) {
         if age + CLOCKS < self.timeout {
             let timeout = self.timeout;
-            self.violate(&format!(
+            self.report_violation(&format!(
                 "got {code:?} after {age:?} of a transaction with a timeout of {timeout:?}"
             ));
         }
@@ -274,15 +274,15 @@ impl Transactor {
 
     /// Aborts a transaction that cannot be committed. If batches may or may not have arrived, only
     /// a new epoch restores known sequences.
-    async fn recover(&mut self, name: Name, started_at: Instant) -> NextStep {
+    async fn recover(&mut self, name: TransactionName, started_at: Instant) -> NextStep {
         let after = self.end(name, false, started_at).await;
-        if after == NextStep::GoesOn && self.flow == Flow::Tv1 {
-            self.begin(self.identity).await;
+        if after == NextStep::Continue && self.flow == Flow::Tv1 {
+            self.init_producer_id(self.identity).await;
         }
         after
     }
 
-    async fn end(&mut self, name: Name, commits: bool, started_at: Instant) -> NextStep {
+    async fn end(&mut self, name: TransactionName, commits: bool, started_at: Instant) -> NextStep {
         if commits {
             self.setting.transactions.record_commit_request(name);
         }
@@ -301,12 +301,12 @@ impl Transactor {
             return NextStep::Reinitializes;
         }
         if self.flow == Flow::Tv2 {
-            self.become_next(ended.producer_id, ended.producer_epoch);
+            self.adopt_identity(ended.producer_id, ended.producer_epoch);
         }
         if commits && random().is_multiple_of(4) {
             self.check_stable_offset().await;
         }
-        NextStep::GoesOn
+        NextStep::Continue
     }
 
     fn end_request(&self, producer: Identity, committed: bool) -> EndTxnRequest {
@@ -320,7 +320,7 @@ impl Transactor {
 
     /// Writes in one or two rounds, and commits the group's offset before one of them, after them,
     /// or not at all.
-    async fn write(&mut self, name: Name, plan: Plan) -> Result<(), ErrorCode> {
+    async fn write(&mut self, name: TransactionName, plan: Plan) -> Result<(), ErrorCode> {
         let (rounds, offset_at) = (1 + random() % 2, random() % 4);
         let mut record = 0;
         for round in 0..rounds {
@@ -341,15 +341,21 @@ impl Transactor {
         Ok(())
     }
 
-    async fn produce(&mut self, name: Name, plan: Plan, record: &mut u64) -> Result<(), ErrorCode> {
-        let only = i32::try_from(random() % 1_000).unwrap_or(0) % self.partitions;
+    async fn produce(
+        &mut self,
+        name: TransactionName,
+        plan: Plan,
+        record: &mut u64,
+    ) -> Result<(), ErrorCode> {
+        let chosen_partition = i32::try_from(random() % 1_000).unwrap_or(0) % self.partitions;
         let partitions = 0..self.partitions;
-        let partitions = partitions.filter(|at| *at == only || random().is_multiple_of(2));
+        let partitions =
+            partitions.filter(|at| *at == chosen_partition || random().is_multiple_of(2));
         let partitions: Vec<i32> = partitions.collect();
         if self.flow == Flow::Tv1 {
             self.add(&partitions).await?;
         }
-        let mut sendings = Vec::new();
+        let mut pending = Vec::new();
         for partition in partitions {
             let batches = (0..1 + random() % 3).map(|_| {
                 let len = 1 + random() % 2;
@@ -360,21 +366,21 @@ impl Transactor {
                 *next += i32::try_from(len).expect("batches are short");
                 Batch { sequence, records }
             });
-            sendings.push(PendingBatches::new(partition, batches.collect()));
+            pending.push(PendingBatches::new(partition, batches.collect()));
         }
         let terms = SendParams {
             transactional_id: &self.id,
             stamp: self.identity.stamp(),
             version: self.flow.produce(),
         };
-        while sendings.iter().any(|sending| !sending.batches.is_empty()) {
-            for sending in &mut sendings {
+        while pending.iter().any(|sending| !sending.batches.is_empty()) {
+            for sending in &mut pending {
                 sending.send(&self.setting, &terms).await;
             }
             if plan == Plan::Die {
                 return Ok(());
             }
-            for sending in &mut sendings {
+            for sending in &mut pending {
                 sending
                     .receive_responses(&self.setting, name, terms.version)
                     .await?;
@@ -398,7 +404,7 @@ impl Transactor {
     }
 
     /// Commits the transaction's number as the group's offset, within the transaction.
-    async fn commit_offset(&mut self, name: Name) -> Result<(), ErrorCode> {
+    async fn commit_offset(&mut self, name: TransactionName) -> Result<(), ErrorCode> {
         let Identity { id, epoch } = self.identity;
         if self.flow == Flow::Tv1 {
             let request = AddOffsetsToTxnRequest {
@@ -443,7 +449,7 @@ impl Transactor {
         self.setting.transactions.record_commit_request(name);
         match done(self.group.call(OFFSET_COMMIT, request).await) {
             Ok(()) => self.setting.transactions.ended(name, true),
-            Err(code) => self.violate(&format!("cannot commit an offset: {code:?}")),
+            Err(code) => self.report_violation(&format!("cannot commit an offset: {code:?}")),
         }
     }
 
@@ -457,22 +463,25 @@ impl Transactor {
             (Response::OffsetFetch(found), ErrorCode::None) => {
                 let offset = found.topics[0].partitions[0].committed_offset;
                 tracing::debug!(number = self.number, offset, "fetched a group's offset");
-                let fits = self.setting.transactions.found_offset(self.number, offset);
+                let fits = self
+                    .setting
+                    .transactions
+                    .check_fetched_offset(self.number, offset);
                 self.setting.note(fits);
             }
-            (_, code) => self.violate(&format!("cannot fetch its offset: {code:?}")),
+            (_, code) => self.report_violation(&format!("cannot fetch its offset: {code:?}")),
         }
     }
 
     /// Acts as the fenced previous instance, and checks that its requests are rejected.
     async fn act_as_zombie(&mut self) {
-        let Some((before, sequence)) = self.ghost.take() else {
+        let Some((before, sequence)) = self.zombie.take() else {
             return;
         };
         let commit = self.end_request(before, true);
         let (_, code) = self.coordinator.call(self.flow.end(), commit).await;
         if code == ErrorCode::None {
-            self.violate("commits although another producer has taken its id");
+            self.report_violation("commits although another producer has taken its id");
         }
         let name = self.next_name();
         let Some((mut link, _)) = self.setting.client.leader(TOPIC, 0).await else {
@@ -495,7 +504,7 @@ impl Transactor {
             .await
             && response.responses[0].partition_responses[0].error_code == 0
         {
-            self.violate("writes although another producer has taken its id");
+            self.report_violation("writes although another producer has taken its id");
         }
     }
 }

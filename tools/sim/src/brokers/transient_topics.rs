@@ -12,9 +12,9 @@ use millrace_model::{BatchBuilder, BatchSpec, ErrorCode};
 use millrace_runtime::{random, sleep};
 use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, StreamKind};
 
-use super::client::{NoResponse, PRODUCE, UNANSWERED, pause, retry, within};
+use super::client::{NoResponse, PRODUCE, UNANSWERED, pause, retry, with_timeout};
 use super::machine::Machine;
-use super::native::{Leader, Opened, READ_LEN};
+use super::native::{Leader, OpenStream, READ_LEN};
 use super::requests;
 use super::setting::ClientContext;
 use super::topics::{code_of, produce_filler, try_create, try_delete};
@@ -74,7 +74,7 @@ async fn write(setting: &ClientContext, name: &str) -> Option<()> {
         }
         let response = link.receive::<ProduceRequest>(PRODUCE, UNANSWERED).await;
         let response = response
-            .map_err(|reason| setting.unanswered(reason, WRITER))
+            .map_err(|reason| setting.on_timeout(reason, WRITER))
             .ok()?;
         (code_of(&response) == ErrorCode::None).then_some(())?;
     }
@@ -87,7 +87,7 @@ async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
     let acks = Acks::All;
     let open = ProduceOpen { log, acks };
     let opened = link.open::<ProduceOpened>(StreamKind::Produce, &open);
-    let Opened {
+    let OpenStream {
         send, recv, rest, ..
     } = opened.await?.ok()?;
     let (mut builder, mut frame) = (BatchBuilder::new(), BytesMut::new());
@@ -105,8 +105,8 @@ async fn write_natively(setting: &ClientContext, name: &str) -> Option<()> {
             return Some(());
         }
         let read = async { Some(recv.read(READ_LEN).await) };
-        let Some(read) = within(UNANSWERED, read).await else {
-            setting.unanswered(NoResponse::Silence, WRITER);
+        let Some(read) = with_timeout(UNANSWERED, read).await else {
+            setting.on_timeout(NoResponse::TimedOut, WRITER);
             return None;
         };
         acks.push(read.ok()??);

@@ -34,23 +34,23 @@ impl Watcher {
     /// Polls forever.
     pub(super) async fn run(self) {
         loop {
-            match self.meet().await {
+            match self.connect_to_leader().await {
                 // An error indicates a new leader, whose first moments matter most, so look for it
                 // immediately.
                 Some((link, epoch)) => drop(self.watch(link, epoch).await),
-                None => self.rest().await,
+                None => self.pause().await,
             }
         }
     }
 
-    async fn rest(&self) {
-        let longest = if self.setting.is_quiet.get() { 400 } else { 40 };
-        sleep(Duration::from_millis(random() % longest)).await;
+    async fn pause(&self) {
+        let max_ms = if self.setting.is_quiet.get() { 400 } else { 40 };
+        sleep(Duration::from_millis(random() % max_ms)).await;
     }
 
     /// Finds the leader and pipelines two requests: for the start of its epoch and for the
     /// partition's end offset.
-    async fn meet(&self) -> Option<(Link, i32)> {
+    async fn connect_to_leader(&self) -> Option<(Link, i32)> {
         let Self { setting, partition } = self;
         let (mut link, epoch) = setting.client.leader(setting.topic, *partition).await?;
         setting.ledger.record_leader_epoch(*partition, epoch);
@@ -64,7 +64,7 @@ impl Watcher {
             .ok()?;
         let end = link.receive::<ListOffsetsRequest>(LIST_OFFSETS, RESPONSE_TIMEOUT);
         let end = offset_of(end.await.ok()?)?;
-        self.note(epoch, end);
+        self.check_end(epoch, end);
         let start = start.topics.first()?.partitions.first()?;
         if let (0, Ok(start)) = (start.error_code, u64::try_from(start.end_offset)) {
             setting.ledger.begins(*partition, epoch, start, end);
@@ -74,17 +74,19 @@ impl Watcher {
 
     async fn watch(&self, mut link: Link, epoch: i32) -> Option<()> {
         for _ in 0..QUERIES {
-            self.rest().await;
+            self.pause().await;
             let topic = self.setting.topic;
             let end = offset_at(&mut link, topic, self.partition, epoch, LATEST).await?;
-            self.note(epoch, end);
+            self.check_end(epoch, end);
         }
         Some(())
     }
 
-    fn note(&self, epoch: i32, end: u64) {
+    fn check_end(&self, epoch: i32, end: u64) {
         self.setting.ledger.ends(self.partition, epoch, end);
-        self.setting.ledger.commits_to(self.partition, epoch, end);
+        self.setting
+            .ledger
+            .check_end_monotonic(self.partition, epoch, end);
     }
 
     /// Builds a request for the end of the previous epoch, which is the start of `epoch`.

@@ -24,11 +24,11 @@ use crate::world::{AllowedFaults, World, trace};
 const KEYS: u64 = 12;
 
 /// The number of appends to attempt before concluding that a fault-free log does not recover.
-const HEALING_ATTEMPTS: u32 = 60;
+const RECOVERY_ATTEMPTS: u32 = 60;
 
 /// The open log with its model.
 #[derive(Clone)]
-pub(super) struct Subject {
+pub(super) struct LogUnderTest {
     pub(super) world: World,
     pub(super) allowed: AllowedFaults,
     pub(super) log: Log<MemoryDisk>,
@@ -40,7 +40,7 @@ pub(super) struct Subject {
     pub(super) closed: Rc<Cell<bool>>,
 }
 
-impl Subject {
+impl LogUnderTest {
     /// Appends `batches` batches of a few records, some of them as an idempotent producer.
     pub(super) async fn produce(self, batches: u64) -> Result<(), Violation> {
         for _ in 0..batches {
@@ -58,18 +58,18 @@ impl Subject {
         let last = self
             .ledger
             .borrow()
-            .last_stamped()
+            .last_idempotent_batch()
             .map(|(base, batch)| (base, batch.clone()));
-        let repeats = last.is_some() && self.world.one_in(10);
+        let is_duplicate = last.is_some() && self.world.one_in(10);
         let (records, sequence) = match &last {
-            Some((_, last)) if repeats => (last.records.len() as u64, last.sequence),
+            Some((_, last)) if is_duplicate => (last.records.len() as u64, last.sequence),
             Some((_, last)) => (
-                1 + self.world.below(4),
+                1 + self.world.random_below(4),
                 last.sequence.map(|first| first + last.records.len() as i32),
             ),
-            None => (1 + self.world.below(4), Some(0)),
+            None => (1 + self.world.random_below(4), Some(0)),
         };
-        let sequence = sequence.filter(|_| repeats || self.world.one_in(3));
+        let sequence = sequence.filter(|_| is_duplicate || self.world.one_in(3));
         let frame = self.build(records, sequence);
         let appended = match self
             .log
@@ -85,13 +85,13 @@ impl Subject {
         };
         let (base, next) = (appended.base_offset.0, appended.next_offset.0);
         ensure!(
-            appended.duplicate == repeats,
-            "sequence {sequence:?} is at {base}, repeated: {repeats}"
+            appended.duplicate == is_duplicate,
+            "sequence {sequence:?} is at {base}, repeated: {is_duplicate}"
         );
-        if let Some((known, _)) = last.filter(|_| repeats) {
+        if let Some((previous, _)) = last.filter(|_| is_duplicate) {
             ensure!(
-                base == known,
-                "a duplicate batch is reported at {base} but is at {known}"
+                base == previous,
+                "a duplicate batch is reported at {base} but is at {previous}"
             );
             return Ok(true);
         }
@@ -111,12 +111,12 @@ impl Subject {
     fn build(&self, records: u64, sequence: Option<i32>) -> Bytes {
         let (world, mut builder) = (&self.world, BatchBuilder::new());
         for _ in 0..records {
-            let key = format!("key {}", world.below(KEYS));
-            let unique = world.below(u64::MAX).to_le_bytes();
+            let key = format!("key {}", world.random_below(KEYS));
+            let unique = world.random_below(u64::MAX).to_le_bytes();
             let len = if world.one_in(6) {
                 2000
             } else {
-                8 + world.below(200) as usize
+                8 + world.random_below(200) as usize
             };
             let value: Vec<u8> = unique.into_iter().cycle().take(len).collect();
             let header = Header {
@@ -124,7 +124,7 @@ impl Subject {
                 value: Some(&unique),
             };
             let value = (!world.one_in(5)).then_some(&value[..]);
-            let timestamp = Timestamp(world.clock.get() - world.below(20) as i64);
+            let timestamp = Timestamp(world.clock.get() - world.random_below(20) as i64);
             let added = builder.append(Some(key.as_bytes()), value, [header], timestamp);
             added.expect("a few small records fit a batch");
         }
@@ -147,9 +147,9 @@ impl Subject {
     pub(super) async fn read(self, times: u64) -> Result<(), Violation> {
         for _ in 0..times {
             self.world.pause().await;
-            let mut at = self.world.below(self.log.readable_end().0);
-            for _ in 0..=self.world.below(4) {
-                match self.piece(at).await? {
+            let mut at = self.world.random_below(self.log.readable_end().0);
+            for _ in 0..=self.world.random_below(4) {
+                match self.read_once(at).await? {
                     Some(next) => at = next,
                     None => break,
                 }
@@ -160,13 +160,13 @@ impl Subject {
 
     /// Performs and checks one read. Returns the next offset, or `None` at the end or if the log
     /// changed in the meantime.
-    async fn piece(&self, from: u64) -> Result<Option<u64>, Violation> {
+    async fn read_once(&self, from: u64) -> Result<Option<u64>, Violation> {
         self.observe()?;
-        let (end, cuts) = (self.log.readable_end(), self.ledger.borrow().cuts());
+        let (end, cuts) = (self.log.readable_end(), self.ledger.borrow().truncations());
         if from >= end.0 || self.closed.get() {
             return Ok(None);
         }
-        let max_bytes = self.world.below(30_000) as usize;
+        let max_bytes = self.world.random_below(30_000) as usize;
         let read = match self.world.one_in(2) {
             true => self.log.read(Offset(from), max_bytes, end).await,
             false => {
@@ -176,7 +176,7 @@ impl Subject {
             }
         };
         self.observe()?;
-        if self.closed.get() || self.ledger.borrow().cuts() != cuts {
+        if self.closed.get() || self.ledger.borrow().truncations() != cuts {
             return Ok(None);
         }
         let runs = match read {
@@ -205,7 +205,7 @@ impl Subject {
     async fn read_all(&self) -> Result<(), Violation> {
         let mut at = Some(0);
         while let Some(from) = at {
-            at = self.piece(from).await?;
+            at = self.read_once(from).await?;
         }
         Ok(())
     }
@@ -213,33 +213,36 @@ impl Subject {
     /// Runs `times` compaction passes, each with a random upper bound and memory limit.
     pub(super) async fn compact(self, times: u64) -> Result<(), Violation> {
         for _ in 0..times {
-            for _ in 0..self.world.below(10) {
+            for _ in 0..self.world.random_below(10) {
                 self.world.pause().await;
             }
-            self.pass(self.world.below(3000) as usize).await?;
+            self.run_pass(self.world.random_below(3000) as usize)
+                .await?;
         }
         Ok(())
     }
 
-    async fn pass(&self, memory: usize) -> Result<(), Violation> {
+    async fn run_pass(&self, memory: usize) -> Result<(), Violation> {
         self.observe()?;
         if self.closed.get() {
             return Ok(());
         }
         let now = self.world.now();
-        let below = {
+        let compact_below = {
             let mut ledger = self.ledger.borrow_mut();
             let mut offsets = ledger.boundaries(ledger.committed());
-            offsets.retain(|place| *place <= ledger.kept());
-            let Some(below) = offsets.get(self.world.below(offsets.len() as u64) as usize) else {
+            offsets.retain(|offset| *offset <= ledger.guaranteed_end());
+            let Some(compact_below) =
+                offsets.get(self.world.random_below(offsets.len() as u64) as usize)
+            else {
                 return Ok(());
             };
-            ledger.begin_pass(*below, now.0, self.settings.delete_retention_ms);
-            *below
+            ledger.begin_pass(*compact_below, now.0, self.settings.delete_retention_ms);
+            *compact_below
         };
-        self.log.compact_below(Offset(below));
+        self.log.compact_below(Offset(compact_below));
         let done = self.log.compact(now, memory).await;
-        trace!(self.world, "compacted below {below}: {done:?}");
+        trace!(self.world, "compacted below {compact_below}: {done:?}");
         match done {
             Ok(_) => Ok(()),
             Err(error) => self.check_expected(&error),
@@ -251,11 +254,11 @@ impl Subject {
         let clock = &self.world.clock;
         for _ in 0..times {
             self.world.pause().await;
-            match self.world.below(4) {
+            match self.world.random_below(4) {
                 0 => self.truncate().await?,
                 1 => self.changed(self.log.flush().await)?,
                 _ => {
-                    clock.set(clock.get() + self.world.below(200) as i64);
+                    clock.set(clock.get() + self.world.random_below(200) as i64);
                     let done = self.log.maintain(self.world.now()).await;
                     trace!(self.world, "maintains: {done:?}");
                 }
@@ -273,7 +276,7 @@ impl Subject {
         let to = {
             let mut ledger = self.ledger.borrow_mut();
             let offsets = ledger.boundaries(ledger.committed());
-            let to = offsets[self.world.below(offsets.len() as u64) as usize];
+            let to = offsets[self.world.random_below(offsets.len() as u64) as usize];
             ledger.begin_truncate(to);
             to
         };
@@ -315,18 +318,18 @@ impl Subject {
     /// In the last incarnation, an append must also succeed.
     pub(super) async fn settle(&self, is_last: bool) -> Result<(), Violation> {
         if is_last {
-            let mut attempts = 0..HEALING_ATTEMPTS;
+            let mut attempts = 0..RECOVERY_ATTEMPTS;
             while !self.append()? {
                 ensure!(
                     attempts.next().is_some(),
                     "rejects appends: {:?}",
-                    self.log.latched()
+                    self.log.latch_reason()
                 );
                 self.world.pause().await;
             }
         }
         self.changed(self.log.flush().await)?;
-        self.pass(1 << 20).await?;
+        self.run_pass(1 << 20).await?;
         self.read_all().await
     }
 
@@ -336,11 +339,13 @@ impl Subject {
             return Ok(());
         }
         let may_drop = self.allowed.errors || self.allowed.full;
-        if let Some(Latch::Failed(reason)) = self.log.latched() {
+        if let Some(Latch::Failed(reason)) = self.log.latch_reason() {
             ensure!(self.allowed.errors, "failed without a fault: {reason}");
         }
         let (durable, accepted) = (self.log.durable_end().0, self.log.accepted_end().0);
-        self.ledger.borrow_mut().seen(durable, accepted, may_drop)
+        self.ledger
+            .borrow_mut()
+            .check_positions(durable, accepted, may_drop)
     }
 
     fn changed(&self, result: Result<(), ChangeError>) -> Result<(), Violation> {

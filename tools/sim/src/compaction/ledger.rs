@@ -24,9 +24,9 @@ pub(super) struct Batch {
 #[derive(Clone, Copy, Debug)]
 struct Pass {
     /// The pass may change offsets below this one.
-    below: u64,
+    compact_below: u64,
     /// The time from which tombstones first seen by this pass may be removed.
-    deletions_from: i64,
+    delete_horizon: i64,
 }
 
 /// The expected contents of a compacted log.
@@ -36,14 +36,14 @@ pub(super) struct Ledger {
     /// By base offset, without gaps.
     batches: BTreeMap<u64, Batch>,
     /// Batches that were rolled back or lost in a crash, and may reappear after the next one.
-    ghosts: Vec<(u64, Batch)>,
+    rolled_back: Vec<(u64, Batch)>,
     passes: Vec<Pass>,
     /// Everything below must survive.
-    kept: u64,
+    guaranteed_end: u64,
     /// The target of an unconfirmed truncation.
     truncating: Option<u64>,
     /// The number of times that the end offset has decreased.
-    cuts: u64,
+    truncations: u64,
 }
 
 impl Ledger {
@@ -51,11 +51,11 @@ impl Ledger {
         Self {
             id,
             batches: BTreeMap::new(),
-            ghosts: Vec::new(),
+            rolled_back: Vec::new(),
             passes: Vec::new(),
-            kept: 0,
+            guaranteed_end: 0,
             truncating: None,
-            cuts: 0,
+            truncations: 0,
         }
     }
 
@@ -65,17 +65,21 @@ impl Ledger {
             .map_or(0, |(_, last)| last.next)
     }
 
-    pub(super) fn kept(&self) -> u64 {
-        self.kept
+    pub(super) fn guaranteed_end(&self) -> u64 {
+        self.guaranteed_end
     }
 
-    pub(super) fn cuts(&self) -> u64 {
-        self.cuts
+    pub(super) fn truncations(&self) -> u64 {
+        self.truncations
     }
 
     /// Returns the offset below which compaction was allowed. Nothing below it may be truncated.
     pub(super) fn committed(&self) -> u64 {
-        self.passes.iter().map(|pass| pass.below).max().unwrap_or(0)
+        self.passes
+            .iter()
+            .map(|pass| pass.compact_below)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Returns the batch boundaries at or above `from`, including the end.
@@ -85,7 +89,7 @@ impl Ledger {
     }
 
     /// The last batch of the idempotent producer.
-    pub(super) fn last_stamped(&self) -> Option<(u64, &Batch)> {
+    pub(super) fn last_idempotent_batch(&self) -> Option<(u64, &Batch)> {
         let mut stamped = self.batches.iter().rev();
         let last = stamped.find(|(_, batch)| batch.sequence.is_some());
         last.map(|(base, batch)| (*base, batch))
@@ -104,7 +108,7 @@ impl Ledger {
 
     /// Checks the log's reported ends. `may_drop` is whether a fault may have rolled back
     /// non-durable batches.
-    pub(super) fn seen(
+    pub(super) fn check_positions(
         &mut self,
         durable: u64,
         accepted: u64,
@@ -117,27 +121,27 @@ impl Ledger {
                 self.end()
             );
             ensure!(
-                accepted >= self.kept,
+                accepted >= self.guaranteed_end,
                 "discarded durable data: {accepted} of {}",
-                self.kept
+                self.guaranteed_end
             );
-            self.ghosts.extend(self.batches.split_off(&accepted));
-            self.cuts += 1;
+            self.rolled_back.extend(self.batches.split_off(&accepted));
+            self.truncations += 1;
         }
         ensure!(
             durable <= self.end(),
             "the durable offset {durable} is beyond the end {}",
             self.end()
         );
-        self.kept = self.kept.max(durable);
+        self.guaranteed_end = self.guaranteed_end.max(durable);
         Ok(())
     }
 
-    pub(super) fn begin_pass(&mut self, below: u64, now: i64, delete_retention_ms: u64) {
-        let deletions_from = now + delete_retention_ms as i64;
+    pub(super) fn begin_pass(&mut self, compact_below: u64, now: i64, delete_retention_ms: u64) {
+        let delete_horizon = now + delete_retention_ms as i64;
         self.passes.push(Pass {
-            below,
-            deletions_from,
+            compact_below,
+            delete_horizon,
         });
     }
 
@@ -148,35 +152,39 @@ impl Ledger {
     pub(super) fn truncated(&mut self, to: u64) {
         self.truncating = None;
         self.batches.split_off(&to);
-        self.ghosts.clear();
-        self.kept = self.kept.min(to);
-        self.cuts += 1;
+        self.rolled_back.clear();
+        self.guaranteed_end = self.guaranteed_end.min(to);
+        self.truncations += 1;
     }
 
     /// Checks a reopened log that ends at `end`. Returns the offset from which its content is
     /// uncertain; pass those frames to [`Ledger::adopt`].
     pub(super) fn reopened(&mut self, end: u64) -> Result<u64, Violation> {
-        let min = self.truncating.take().unwrap_or(u64::MAX).min(self.kept);
+        let min = self
+            .truncating
+            .take()
+            .unwrap_or(u64::MAX)
+            .min(self.guaranteed_end);
         ensure!(
             end >= min,
             "lost durable data: ends at {end}, must reach {min}"
         );
         // The previous incarnation may have ended before it finished adopting.
         let open = min.min(self.end());
-        self.ghosts.extend(self.batches.split_off(&open));
-        self.kept = end;
+        self.rolled_back.extend(self.batches.split_off(&open));
+        self.guaranteed_end = end;
         Ok(open)
     }
 
     /// Accepts a frame as the log's content if it matches one of the uncertain batches.
     pub(super) fn adopt(&mut self, bytes: &[u8]) -> Result<u64, Violation> {
         let frame = RawFrame::read(bytes, self.id)?;
-        let found = records::read(frame.batch, frame.base)?;
-        let known = self.ghosts.iter().find(|(base, batch)| {
+        let actual = records::read(frame.batch, frame.base)?;
+        let candidate = self.rolled_back.iter().find(|(base, batch)| {
             (*base, batch.next, batch.epoch) == (frame.base, frame.next, frame.epoch)
-                && batch.records == found
+                && batch.records == actual
         });
-        let Some((base, batch)) = known.cloned() else {
+        let Some((base, batch)) = candidate.cloned() else {
             return Err(Violation(format!(
                 "the batch at {} was never accepted there",
                 frame.base
@@ -188,12 +196,12 @@ impl Ledger {
 
     /// Checks that all surviving batches were adopted.
     pub(super) fn adopted(&mut self) -> Result<(), Violation> {
-        self.ghosts.clear();
+        self.rolled_back.clear();
         ensure!(
-            self.end() == self.kept,
+            self.end() == self.guaranteed_end,
             "holds {} of {}",
             self.end(),
-            self.kept
+            self.guaranteed_end
         );
         Ok(())
     }
@@ -203,12 +211,12 @@ impl Ledger {
         let mut at = from;
         while !bytes.is_empty() {
             let frame = RawFrame::read(bytes, self.id)?;
-            let is_there = match at == from && !self.batches.contains_key(&from) {
+            let is_present = match at == from && !self.batches.contains_key(&from) {
                 true => frame.base <= at && at < frame.next,
                 false => frame.base == at,
             };
             ensure!(
-                is_there,
+                is_present,
                 "a frame of {} to {} where {at} must follow",
                 frame.base,
                 frame.next
@@ -221,13 +229,13 @@ impl Ledger {
     }
 
     fn check_frame(&self, frame: &RawFrame<'_>, from: u64, now: i64) -> Result<(), Violation> {
-        let found = records::read(frame.batch, frame.base)?;
-        let whole = self
+        let actual = records::read(frame.batch, frame.base)?;
+        let original = self
             .batches
             .get(&frame.base)
             .filter(|batch| batch.next == frame.next);
         ensure!(
-            whole.is_some() || found.is_empty(),
+            original.is_some() || actual.is_empty(),
             "a frame of {} to {} has records, but no batch was appended there",
             frame.base,
             frame.next
@@ -252,13 +260,14 @@ impl Ledger {
                 frame.epoch
             );
             for record in batch.records.iter().filter(|record| record.offset >= from) {
-                if !found.contains(record) {
+                if !actual.contains(record) {
                     self.may_miss(record, now)?;
                 }
             }
         }
-        let is_sent = |record: &Record| whole.is_some_and(|batch| batch.records.contains(record));
-        match found.iter().find(|record| !is_sent(record)) {
+        let is_sent =
+            |record: &Record| original.is_some_and(|batch| batch.records.contains(record));
+        match actual.iter().find(|record| !is_sent(record)) {
             Some(record) => Err(Violation(format!("{record:?} was never sent"))),
             None => Ok(()),
         }
@@ -267,13 +276,18 @@ impl Ledger {
     /// Checks that a record may be missing: a pass could have seen a newer record for its key, or
     /// it is a tombstone whose retention has elapsed since the first pass that could see it.
     fn may_miss(&self, record: &Record, now: i64) -> Result<(), Violation> {
-        let known = self.batches.range(..self.committed());
-        let mut known = known.flat_map(|(_, batch)| &batch.records);
-        if known.any(|newer| newer.offset > record.offset && newer.key == record.key) {
+        let candidates = self.batches.range(..self.committed());
+        let mut candidates = candidates.flat_map(|(_, batch)| &batch.records);
+        if candidates.any(|newer| newer.offset > record.offset && newer.key == record.key) {
             return Ok(());
         }
-        let mut known = self.passes.iter().filter(|pass| record.offset < pass.below);
-        let is_over = known.next().is_some_and(|pass| pass.deletions_from <= now);
+        let mut candidates = self
+            .passes
+            .iter()
+            .filter(|pass| record.offset < pass.compact_below);
+        let is_over = candidates
+            .next()
+            .is_some_and(|pass| pass.delete_horizon <= now);
         ensure!(
             record.value.is_none() && is_over,
             "the newest record of its key is gone: {} of {:?}",

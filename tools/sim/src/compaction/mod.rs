@@ -24,7 +24,7 @@ use millrace_storage::disk::memory::MemoryDisk;
 use millrace_storage::disk::memory::executor::LocalTasks;
 use millrace_storage::{Latch, OpenError};
 
-use self::actors::Subject;
+use self::actors::LogUnderTest;
 use self::ledger::Ledger;
 use super::history::world;
 use super::incarnation::Incarnation;
@@ -46,7 +46,7 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
     let world = world(trace, rng.fork());
     let settings = Rc::new(settings(&world));
     let ledger = Rc::new(RefCell::new(Ledger::new(ID)));
-    let incarnations = 2 + world.below(5);
+    let incarnations = 2 + world.random_below(5);
     for incarnation in 0..incarnations {
         let last = incarnation + 1 == incarnations;
         let incarnation = Incarnation {
@@ -61,7 +61,7 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
             last,
             journals: None,
         };
-        live(&incarnation, &settings, &ledger)?;
+        run_incarnation(&incarnation, &settings, &ledger)?;
         disk = incarnation.end(&mut rng);
     }
     Ok(())
@@ -70,15 +70,15 @@ pub(super) fn run(seed: u64, trace: Rc<Trace>) -> Result<(), Violation> {
 fn settings(world: &World) -> TopicSettings {
     TopicSettings {
         cleanup_policy: CleanupPolicy::Compact,
-        segment_bytes: 4096 + world.below(20_000),
-        segment_ms: 50 + world.below(500),
-        delete_retention_ms: world.below(400),
+        segment_bytes: 4096 + world.random_below(20_000),
+        segment_ms: 50 + world.random_below(500),
+        delete_retention_ms: world.random_below(400),
         min_cleanable_dirty_ratio: "0".parse().expect("the ratio is valid"),
         ..TopicSettings::default()
     }
 }
 
-fn live(
+fn run_incarnation(
     incarnation: &Incarnation,
     settings: &Rc<TopicSettings>,
     ledger: &Rc<RefCell<Ledger>>,
@@ -100,14 +100,14 @@ async fn work(
         return Ok(());
     }
     let (world, mut actors) = (&incarnation.world, Vec::new());
-    for _ in 0..=world.below(2) {
-        actors.push(incarnation.act(subject.clone().produce(world.below(60))));
+    for _ in 0..=world.random_below(2) {
+        actors.push(incarnation.spawn_actor(subject.clone().produce(world.random_below(60))));
     }
-    for _ in 0..world.below(3) {
-        actors.push(incarnation.act(subject.clone().read(world.below(20))));
+    for _ in 0..world.random_below(3) {
+        actors.push(incarnation.spawn_actor(subject.clone().read(world.random_below(20))));
     }
-    actors.push(incarnation.act(subject.clone().compact(world.below(8))));
-    actors.push(incarnation.act(subject.clone().administer(world.below(8))));
+    actors.push(incarnation.spawn_actor(subject.clone().compact(world.random_below(8))));
+    actors.push(incarnation.spawn_actor(subject.clone().administer(world.random_below(8))));
     for actor in actors {
         actor.await;
     }
@@ -119,7 +119,7 @@ async fn open(
     incarnation: &Incarnation,
     settings: Rc<TopicSettings>,
     ledger: Rc<RefCell<Ledger>>,
-) -> Result<Option<Subject>, Violation> {
+) -> Result<Option<LogUnderTest>, Violation> {
     let (world, allowed) = (incarnation.world.clone(), incarnation.allowed);
     let opened = incarnation
         .storage()
@@ -140,11 +140,11 @@ async fn open(
     };
     trace!(world, "opened up to {}: {report:?}", log.accepted_end());
     ensure!(
-        !matches!(log.latched(), Some(Latch::Damaged { .. })),
+        !matches!(log.latch_reason(), Some(Latch::Damaged { .. })),
         "the log reports corruption, but none was injected: {report:?}"
     );
     log.compact_below(Offset(ledger.borrow().committed()));
-    Ok(Some(Subject {
+    Ok(Some(LogUnderTest {
         world,
         allowed,
         log,

@@ -56,9 +56,9 @@ struct Bytes<'a>(&'a [u8]);
 
 impl Bytes<'_> {
     fn take(&mut self, len: usize) -> Option<Vec<u8>> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
+        let (bytes, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
-        Some(taken.to_vec())
+        Some(bytes.to_vec())
     }
 
     /// Reads a zigzag varint.

@@ -22,13 +22,13 @@ unsafe extern "C" fn memcpy(to: *mut c_void, from: *const c_void, len: usize) ->
     unsafe { memmove(to, from, len) }
 }
 
-struct Reporting;
+struct ReportingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Reporting = Reporting;
+static ALLOCATOR: ReportingAllocator = ReportingAllocator;
 
 // SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
-unsafe impl GlobalAlloc for Reporting {
+unsafe impl GlobalAlloc for ReportingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(Cost::Allocation);
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.

@@ -29,7 +29,7 @@ fn measure(load: KeyedLoad) -> DeviceUse {
 
 #[test]
 fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
-    let [two, more @ ..] = [2, 8, 64].map(|shards| {
+    let [two, larger @ ..] = [2, 8, 64].map(|shards| {
         measure(KeyedLoad {
             shards,
             partitions: 256,
@@ -39,10 +39,10 @@ fn journal_writes_and_latency_are_level_from_2_to_64_shards() {
         })
     });
     assert!(two.writes * 2 < two.records);
-    for more in more {
-        assert!(more.journal_writes.abs_diff(two.journal_writes) * 10 <= two.journal_writes);
-        assert!(more.writes * 10 <= two.writes * 11);
-        assert!(more.latency * 10 <= two.latency * 11);
+    for larger in larger {
+        assert!(larger.journal_writes.abs_diff(two.journal_writes) * 10 <= two.journal_writes);
+        assert!(larger.writes * 10 <= two.writes * 11);
+        assert!(larger.latency * 10 <= two.latency * 11);
     }
 }
 
@@ -81,18 +81,18 @@ fn durable_records_are_written_little_more_than_twice() {
 /// Headers add 14 % to these batches, and a flush that cannot defer its last block adds one.
 #[test]
 fn cached_records_are_written_once_for_each_flush() {
-    let usual = measure(KeyedLoad {
+    let default_flush = measure(KeyedLoad {
         settings: &[CACHING],
         ..BUSY
     });
-    assert!((900..=1_050).contains(&usual.writes));
-    assert!(usual.amplification <= 1.3);
-    let rare = measure(KeyedLoad {
+    assert!((900..=1_050).contains(&default_flush.writes));
+    assert!(default_flush.amplification <= 1.3);
+    let rare_flush = measure(KeyedLoad {
         settings: &[CACHING, ("flush.ms", "60000")],
         ..BUSY
     });
-    assert!(rare.writes >= 380, "a write waits at most 250 ms");
-    assert!(rare.amplification <= 1.3);
+    assert!(rare_flush.writes >= 380, "a write waits at most 250 ms");
+    assert!(rare_flush.amplification <= 1.3);
 }
 
 #[test]
@@ -108,10 +108,10 @@ fn replication_does_not_wait_for_delayed_writes() {
         settings: &[CACHING],
         ..load
     });
-    let prompt = measure(KeyedLoad {
+    let immediate_flush = measure(KeyedLoad {
         settings: &[CACHING, ("flush.messages", "1")],
         ..load
     });
-    assert!(delayed.writes * 8 < prompt.writes);
-    assert!(delayed.latency * 10 <= prompt.latency * 11);
+    assert!(delayed.writes * 8 < immediate_flush.writes);
+    assert!(delayed.latency * 10 <= immediate_flush.latency * 11);
 }

@@ -63,7 +63,7 @@ fn a_failed_directory_takes_only_its_replicas_offline() {
 
 #[test]
 fn a_waiting_read_delays_no_other_fetch_between_the_same_shards() {
-    millrace_sim::brokers::directories::slow_reads::fetch_beside_a_waiting_read(1);
+    millrace_sim::brokers::directories::slow_reads::fetch_during_blocked_read(1);
 }
 
 #[test]

@@ -25,16 +25,16 @@ use millrace_storage::planted as storage;
 use millrace_transactions::planted as transactions;
 
 /// A planted fault must be detected within this many histories.
-const UNTIL_CAUGHT: u64 = 1000;
+const MAX_HISTORIES: u64 = 1000;
 
 /// Returns the first violation from this seed on, with the fault that `plant` sets.
-fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
+fn assert_detected(load: Load, first: u64, plant: impl Fn(), unplant: impl Fn()) {
     plant();
-    let mut seeds = first..first + UNTIL_CAUGHT;
+    let mut seeds = first..first + MAX_HISTORIES;
     let failure = seeds.find_map(|seed| brokers::run_history(load, seed).err());
-    take_away();
+    unplant();
     let failure =
-        failure.unwrap_or_else(|| panic!("it stays unnoticed in {UNTIL_CAUGHT} histories"));
+        failure.unwrap_or_else(|| panic!("it stays unnoticed in {MAX_HISTORIES} histories"));
     assert!(
         passes_without_faults(load, failure.seed),
         "seed {} fails without it as well",
@@ -46,15 +46,17 @@ fn caught(load: Load, first: u64, plant: impl Fn(), take_away: impl Fn()) {
 /// Returns whether a history passes without planted faults. The result is shared by faults with the
 /// same seed.
 fn passes_without_faults(load: Load, seed: u64) -> bool {
-    static KNOWN: Mutex<Vec<(Load, u64, bool)>> = Mutex::new(Vec::new());
-    let mut all = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    let known = all.iter().find(|(of, at, _)| (*of, *at) == (load, seed));
-    if let Some((_, _, is_sound)) = known {
-        return *is_sound;
+    static BASELINES: Mutex<Vec<(Load, u64, bool)>> = Mutex::new(Vec::new());
+    let mut baselines = BASELINES.lock().unwrap_or_else(PoisonError::into_inner);
+    let cached = baselines
+        .iter()
+        .find(|(cached_load, at, _)| (*cached_load, *at) == (load, seed));
+    if let Some((_, _, has_passed)) = cached {
+        return *has_passed;
     }
-    let is_sound = brokers::run_history(load, seed).is_ok();
-    all.push((load, seed, is_sound));
-    is_sound
+    let has_passed = brokers::run_history(load, seed).is_ok();
+    baselines.push((load, seed, has_passed));
+    has_passed
 }
 
 macro_rules! noticed {
@@ -62,7 +64,7 @@ macro_rules! noticed {
         #[test]
         $(#[$how])*
         fn $test() {
-            caught(Load::$load, $first, || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
+            assert_detected(Load::$load, $first, || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
         }
     )*};
 }
@@ -72,15 +74,15 @@ noticed! { Cluster:
     detects_undeletable_cached_records: storage CachedNotDeleted from 0;
     detects_memory_shared_by_followers_and_producers: engine SharedMemory from 0;
     #[ignore = "needs several histories"]
-    detects_end_offset_reported_by_follower: engine EndOfFollowerTold from 4;
+    detects_end_offset_reported_by_follower: engine FollowerReportsEndOffset from 4;
     detects_wait_for_expired_pause: replicas PauseWithoutEnd from 0;
-    detects_unnotified_waiters_of_deleted_topic: engine UntoldWaiters from 100;
+    detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
     #[ignore = "shows in one history of 8, after two simulated minutes"]
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 9;
     #[ignore = "shows in one history of 30"]
     detects_counted_rolled_back_batch: engine TakenBackCounts from 16;
     #[ignore = "shows in one history of 100"]
-    detects_response_applied_to_later_leader_epoch: engine LateAnswerCounts from 39;
+    detects_response_applied_to_later_leader_epoch: engine LateResponseApplied from 39;
 }
 
 // Past defects that stalled producers or changed records when one broker was faulty.
@@ -150,7 +152,7 @@ noticed! { Cluster:
     detects_sequences_lost_on_followers: storage ForgottenSequences from 0;
     detects_missing_offset_replay: groups OffsetsNotReplayed from 0;
     #[ignore = "needs several histories"]
-    detects_group_response_before_write: groups AnswerBeforeWritten from 1;
+    detects_group_response_before_write: groups ResponseBeforeWrite from 1;
     #[ignore = "shows in one history of 10"]
     detects_truncation_to_high_watermark: replicas TruncateToHighWatermark from 13;
     #[ignore = "shows in one history of 6, after two simulated minutes"]

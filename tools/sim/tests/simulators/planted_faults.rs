@@ -4,22 +4,22 @@ use millrace_sim::Failure;
 use millrace_storage::planted::{Planted, plant};
 
 /// A planted fault must be detected within this many histories.
-const UNTIL_CAUGHT: u64 = 3_000;
+const MAX_HISTORIES: u64 = 3_000;
 
 /// The first failure with this fault planted.
-fn caught(fault: Planted) -> Box<Failure> {
-    caught_in(millrace_sim::run_history, fault)
+fn first_failure(fault: Planted) -> Box<Failure> {
+    first_failure_in(millrace_sim::run_history, fault)
 }
 
-fn caught_in(run: millrace_sim::RunHistory, fault: Planted) -> Box<Failure> {
+fn first_failure_in(run: millrace_sim::RunHistory, fault: Planted) -> Box<Failure> {
     plant(Some(fault));
-    let failure = (0..UNTIL_CAUGHT).find_map(|seed| run(seed, false).err());
+    let failure = (0..MAX_HISTORIES).find_map(|seed| run(seed, false).err());
     plant(None);
     let failure =
-        failure.unwrap_or_else(|| panic!("{fault:?} stays unnoticed in {UNTIL_CAUGHT} histories"));
-    let sound = run(failure.seed, false);
+        failure.unwrap_or_else(|| panic!("{fault:?} stays unnoticed in {MAX_HISTORIES} histories"));
+    let baseline = run(failure.seed, false);
     assert!(
-        sound.is_ok(),
+        baseline.is_ok(),
         "seed {} fails without the fault as well",
         failure.seed
     );
@@ -28,14 +28,14 @@ fn caught_in(run: millrace_sim::RunHistory, fault: Planted) -> Box<Failure> {
 
 #[test]
 fn an_acknowledgement_before_durability_is_caught() {
-    let failure = caught(Planted::AckBeforeDurable);
+    let failure = first_failure(Planted::AckBeforeDurable);
     assert!(failure.violation.contains("lost durable data"), "{failure}");
 }
 
 #[test]
 fn a_skipped_checksum_is_caught() {
-    let failure = caught(Planted::SkippedCrc);
-    let noticed = [
+    let failure = first_failure(Planted::SkippedCrc);
+    let expected = [
         "wrong bytes",
         "checksum",
         "must follow",
@@ -45,20 +45,22 @@ fn a_skipped_checksum_is_caught() {
         "never accepted",
     ];
     assert!(
-        noticed.iter().any(|what| failure.violation.contains(what)),
+        expected
+            .iter()
+            .any(|message| failure.violation.contains(message)),
         "{failure}"
     );
 }
 
 #[test]
 fn a_wrong_truncation_is_caught() {
-    let failure = caught(Planted::WrongTruncation);
+    let failure = first_failure(Planted::WrongTruncation);
     assert!(failure.violation.contains("lost durable data"), "{failure}");
 }
 
 #[test]
 fn a_compaction_key_collision_is_caught() {
-    let failure = caught(Planted::ConfusedKeys);
+    let failure = first_failure(Planted::ConfusedKeys);
     assert!(
         failure.violation.contains("the newest record of its key"),
         "{failure}"
@@ -67,7 +69,7 @@ fn a_compaction_key_collision_is_caught() {
 
 #[test]
 fn early_tombstone_removal_is_caught() {
-    let failure = caught(Planted::HastyDeletion);
+    let failure = first_failure(Planted::HastyDeletion);
     assert!(
         failure.violation.contains("the newest record of its key"),
         "{failure}"
@@ -76,11 +78,13 @@ fn early_tombstone_removal_is_caught() {
 
 #[test]
 fn segment_removal_before_replacement_is_caught() {
-    let failure = caught(Planted::RemovedFirst);
+    let failure = first_failure(Planted::RemovedFirst);
     // The fault is detected by a failed read or after a crash.
-    let noticed = ["entity not found", "corruption, but none was injected"];
+    let expected = ["entity not found", "corruption, but none was injected"];
     assert!(
-        noticed.iter().any(|what| failure.violation.contains(what)),
+        expected
+            .iter()
+            .any(|message| failure.violation.contains(message)),
         "{failure}"
     );
 }
@@ -105,6 +109,6 @@ fn a_journal_that_is_broken_is_caught() {
         Planted::JournalReleasedUnsynced,
         Planted::StartAboveLog,
     ] {
-        caught_in(millrace_sim::run_journaled_history, fault);
+        first_failure_in(millrace_sim::run_journaled_history, fault);
     }
 }

@@ -37,7 +37,7 @@ enum Dimension {
 
 impl Dimension {
     fn sizes(self) -> Vec<usize> {
-        let (sample, all): (_, &[_]) = match self {
+        let (sample, full): (_, &[_]) = match self {
             Partitions => ([10, 60], &[1, 10, 100, 1_000, 10_000]),
             Shards => ([2, 8], &[1, 4, 16, 64]),
             Clients => ([4, 32], &[1, 10, 100, 1_000]),
@@ -49,7 +49,7 @@ impl Dimension {
         };
         let limit = limit.parse().expect("MILLRACE_SWEEP is a number");
         let is_included = |size: &usize| !matches!(self, Partitions) || *size <= limit;
-        all.iter().copied().filter(is_included).collect()
+        full.iter().copied().filter(is_included).collect()
     }
 
     fn shape(self, size: usize) -> Shape {
@@ -80,30 +80,35 @@ fn slack(operation: Operation, cost: Cost) -> f64 {
 }
 
 /// Describes each cost that grows faster than the work from one shape to the next.
-fn cliffs(operation: Operation, shapes: impl IntoIterator<Item = Shape>) -> Vec<String> {
-    let (mut found, mut before) = (Vec::new(), [f64::INFINITY; Cost::ALL.len()]);
+fn superlinear_costs(operation: Operation, shapes: impl IntoIterator<Item = Shape>) -> Vec<String> {
+    let (mut findings, mut before) = (Vec::new(), [f64::INFINITY; Cost::ALL.len()]);
     for shape in shapes {
         let started_at = Instant::now();
         let measured = operation.measure(shape);
         let units = measured.units as f64;
         let costs = measured.counts.map(|it| it as f64 / units);
-        let (duration, real) = (measured.duration, started_at.elapsed());
-        eprintln!("{operation:?} {shape:?} {duration:.1?} (real {real:.1?})\n  {costs:8.1?}");
+        let (duration, wall_time) = (measured.duration, started_at.elapsed());
+        eprintln!("{operation:?} {shape:?} {duration:.1?} (real {wall_time:.1?})\n  {costs:8.1?}");
         for ((cost, now), before) in Cost::ALL.into_iter().zip(costs).zip(before) {
             if now > MAX_GROWTH * before + slack(operation, cost) * (1.0 + FIXED_UNITS / units) {
-                found.push(format!("{cost:?}: {before:.1} to {now:.1} at {shape:?}"));
+                findings.push(format!("{cost:?}: {before:.1} to {now:.1} at {shape:?}"));
             }
         }
         before = costs;
     }
-    found
+    findings
 }
 
 fn sweep(operation: Operation, dimensions: &[Dimension]) {
     eprintln!("per unit of work: {:?}", Cost::ALL);
-    let along = |it: &Dimension| cliffs(operation, it.sizes().iter().map(|size| it.shape(*size)));
-    let found = Vec::from_iter(dimensions.iter().flat_map(along));
-    assert!(found.is_empty(), "{operation:?} has cliffs: {found:#?}");
+    let sweep_dimension = |it: &Dimension| {
+        superlinear_costs(operation, it.sizes().iter().map(|size| it.shape(*size)))
+    };
+    let findings = Vec::from_iter(dimensions.iter().flat_map(sweep_dimension));
+    assert!(
+        findings.is_empty(),
+        "{operation:?} has cliffs: {findings:#?}"
+    );
 }
 
 macro_rules! sweeps {
@@ -145,8 +150,12 @@ fn both_causes_of_slow_backlog_reads_are_detected() {
     ] {
         for fault in [None, Some(fault)] {
             plant(fault);
-            let found = cliffs(Operation::BacklogRead, sizes.map(shape));
-            assert_eq!(found.is_empty(), fault.is_none(), "{fault:?}: {found:#?}");
+            let findings = superlinear_costs(Operation::BacklogRead, sizes.map(shape));
+            assert_eq!(
+                findings.is_empty(),
+                fault.is_none(),
+                "{fault:?}: {findings:#?}"
+            );
         }
     }
 }

@@ -53,7 +53,7 @@ impl Topic {
     fn age(&mut self) {
         for round in 0..4 {
             self.write(FILLER, Some(round));
-            self.cluster.pass(3 * SECOND);
+            self.cluster.advance(3 * SECOND);
         }
     }
 
@@ -64,7 +64,7 @@ impl Topic {
         self.cluster.restart(from);
     }
 
-    fn until_clean(&self) {
+    fn wait_until_compacted(&self) {
         self.cluster.until("the bucket is compacted", || {
             self.cluster.head().cleaned_to.0 == self.end
         });
@@ -143,14 +143,14 @@ fn local_compaction_of_a_tiered_log_is_detected() {
 fn a_new_leader_compacts_an_idle_partition_and_then_makes_no_request() {
     let mut topic = Topic::start(1, &[("local.retention.ms", "-2"), ("segment.ms", "20000")]);
     (0..40).for_each(|n| topic.write(n % 4, Some(n)));
-    topic.cluster.pass(3 * SECOND);
+    topic.cluster.advance(3 * SECOND);
     topic.fail_over(2, 3);
     assert_eq!(topic.check(3), 40);
-    topic.until_clean();
-    topic.cluster.pass(5 * SECOND);
+    topic.wait_until_compacted();
+    topic.cluster.advance(5 * SECOND);
     assert_eq!([topic.check(2), topic.check(3)], [4, 4]);
     let requests = topic.cluster.bucket().requests();
-    topic.cluster.pass(10 * SECOND);
+    topic.cluster.advance(10 * SECOND);
     assert_eq!(topic.cluster.bucket().requests(), requests);
 }
 
@@ -163,7 +163,7 @@ fn a_leader_that_compacted_before_tiering_replaces_the_objects_of_another() {
     ];
     let mut topic = Topic::start(1, &untiered);
     topic.write(1, Some(1));
-    topic.cluster.pass(60 * SECOND);
+    topic.cluster.advance(60 * SECOND);
     topic.write(1, None);
     topic.cluster.crash(3);
     topic.cluster.configure(&[("cleanup.policy", "compact")]);
@@ -186,7 +186,7 @@ fn a_leader_that_compacted_before_tiering_replaces_the_objects_of_another() {
 
     topic.fail_over(3, 2);
     topic.cluster.configure(&[("remote.copy.lag.ms", "0")]);
-    topic.until_clean();
+    topic.wait_until_compacted();
     for broker in [2, 3] {
         topic.cluster.until_evicted(broker, topic.end);
         topic.check(broker);
@@ -197,7 +197,7 @@ fn a_leader_that_compacted_before_tiering_replaces_the_objects_of_another() {
 fn a_damaged_object_stops_compaction_but_not_uploads() {
     let mut topic = Topic::start(1, &[]);
     topic.write(1, Some(1));
-    topic.until_clean();
+    topic.wait_until_compacted();
     let head = topic.cluster.head();
     let key = head.entries[0].key(head.log);
     let intact = topic.cluster.bucket().object(&key);
@@ -220,7 +220,7 @@ fn the_table_survives_failovers_on_a_faulty_bucket() {
             topic.cluster.bucket().set_faults(Faults::hostile());
             for n in 0..80 {
                 topic.write(rng.u8(..40), (rng.u8(..3) > 0).then_some(n));
-                topic.cluster.pass(Duration::from_millis(rng.u64(..150)));
+                topic.cluster.advance(Duration::from_millis(rng.u64(..150)));
             }
             let is_preferred = topic
                 .cluster

@@ -17,9 +17,9 @@ const TOPIC: &str = "cold";
 const EARLIEST_LOCAL: i64 = -4;
 
 /// A cluster with a further topic on broker 1, whose record at offset N has the timestamp 10 N.
-struct Cold(Script);
+struct ColdCluster(Script);
 
-impl Cold {
+impl ColdCluster {
     /// Writes batches of one record to each partition, and waits for their eviction.
     fn start(of_broker: &str, partitions: i32, batches: i64, len: usize) -> Self {
         let of_broker = format!("auto.replica.rebalance.enable = false\n{of_broker}");
@@ -34,12 +34,12 @@ impl Cold {
         cold.0.call(1, 5, request);
         (0..batches).for_each(|offset| cold.produce(0..partitions, offset, len));
         cold.0.until("all records are evicted", || {
-            cold.0.pass(SECOND);
+            cold.0.advance(SECOND);
             cold.list(partitions, EARLIEST_LOCAL, 0)
                 .iter()
                 .all(|it| it.offset == batches)
         });
-        cold.0.pass(3 * SECOND);
+        cold.0.advance(3 * SECOND);
         cold
     }
 
@@ -122,7 +122,7 @@ fn code(cluster: &Script, broker: u32, from: u64) -> ErrorCode {
 
 #[test]
 fn a_timestamp_lookup_through_a_page_takes_four_requests() {
-    let cold = Cold::start("", 1, 530, 17 << 10);
+    let cold = ColdCluster::start("", 1, 530, 17 << 10);
     assert!(
         cold.0
             .bucket()
@@ -141,7 +141,7 @@ fn a_timestamp_lookup_through_a_page_takes_four_requests() {
 
 #[test]
 fn searches_run_concurrently_and_outlive_their_timeout() {
-    let cold = Cold::start("remote.list.offsets.request.timeout.ms = 300", 20, 2, 100);
+    let cold = ColdCluster::start("remote.list.offsets.request.timeout.ms = 300", 20, 2, 100);
     cold.set_latency(SECOND / 2);
     for timeout_ms in [0, 100] {
         assert!(
@@ -160,7 +160,7 @@ fn searches_run_concurrently_and_outlive_their_timeout() {
 
 #[test]
 fn five_hundred_cold_partitions_all_advance_and_do_not_delay_a_hot_one() {
-    let cold = Cold::start("", 501, 1, 6 << 10);
+    let cold = ColdCluster::start("", 501, 1, 6 << 10);
     cold.set_latency(2 * SECOND);
     let mut positions = vec![0; 501];
     positions[500] = 1;
@@ -174,19 +174,19 @@ fn five_hundred_cold_partitions_all_advance_and_do_not_delay_a_hot_one() {
         assert!(cold.fetch(&mut positions) < SECOND / 10);
         assert_eq!(positions[500], hot + 1);
         assert!(cold.0.remote_cache_bytes(1) <= 768 << 10);
-        cold.0.pass(SECOND / 2);
+        cold.0.advance(SECOND / 2);
         !positions.contains(&0)
     });
 }
 
 #[test]
 fn a_paused_consumer_sends_no_requests_and_releases_memory() {
-    let cold = Cold::start("", 40, 1, 100 << 10);
+    let cold = ColdCluster::start("", 40, 1, 100 << 10);
     let mut paused = [0; 39];
     cold.fetch(&mut paused);
-    cold.0.pass(SECOND);
+    cold.0.advance(SECOND);
     let before = gets(&cold.0);
-    cold.0.pass(10 * SECOND);
+    cold.0.advance(10 * SECOND);
     assert_eq!(gets(&cold.0), before);
 
     let mut other = [-1; 40];
@@ -196,14 +196,14 @@ fn a_paused_consumer_sends_no_requests_and_releases_memory() {
     cold.0
         .until("the slow consumer has read all partitions", || {
             cold.fetch(&mut paused);
-            cold.0.pass(4 * SECOND);
+            cold.0.advance(4 * SECOND);
             !paused.contains(&0)
         });
 }
 
 #[test]
 fn read_ahead_crosses_objects_and_loads_each_once() {
-    let cold = Cold::start("shard.cache.bytes = \"32MiB\"", 1, 80, 17 << 10);
+    let cold = ColdCluster::start("shard.cache.bytes = \"32MiB\"", 1, 80, 17 << 10);
     cold.set_latency(SECOND);
     let before = gets(&cold.0);
     assert!(cold.read_to(80) < 16 * SECOND);
@@ -212,7 +212,7 @@ fn read_ahead_crosses_objects_and_loads_each_once() {
 
 #[test]
 fn the_fetch_quota_limits_cold_reads() {
-    let cold = Cold::start(
+    let cold = ColdCluster::start(
         "remote.log.manager.fetch.max.bytes.per.second = 20000",
         1,
         11,
@@ -229,7 +229,7 @@ fn an_abort_is_known_without_reading_its_marker() {
     cluster.end(transaction, Abort);
     cluster.until_evicted(2, 10_011);
     cluster.until_evicted(3, 10_011);
-    cluster.pass(3 * SECOND);
+    cluster.advance(3 * SECOND);
     assert!(cluster.head().entries.len() >= 3);
     for broker in [2, 3] {
         let before = gets(&cluster);
@@ -259,7 +259,7 @@ fn a_missing_or_damaged_object_fails_only_its_range() {
     }
     assert_eq!(cluster.read(2, 0..2_000).len(), 2_000);
     assert_eq!(cluster.read(2, 6_000..8_000).len(), 2_000);
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     assert_eq!(cluster.metadata().state, state);
 
     keys.iter()

@@ -31,7 +31,7 @@ fn with_short_leader(settings: &[(&str, &str)]) -> Script {
     cluster.bucket().set_faults(outage());
     cluster.produce(100..105);
     elect_uncleanly(&cluster, 2, 3);
-    cluster.pass(3 * SECOND);
+    cluster.advance(3 * SECOND);
     let code = ErrorCode::from_i16(cluster.fetch(3, 15).error_code);
     assert_eq!(
         code,
@@ -104,7 +104,7 @@ fn with_unmarked_transactions(seed: u64, replicas: &[u32]) -> Script {
     cluster.end(committed, Commit);
     cluster.end(aborted, Abort);
     cluster.until("both are uploaded", || cluster.tiers(2).tiered_end.0 == 20);
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     cluster
 }
 
@@ -128,7 +128,7 @@ fn the_only_replica_recovers_from_a_lost_disk_despite_a_crash_during_recovery() 
         cluster.restart(2);
         let is_recovered = || cluster.metadata().state.recovery == LeaderRecovery::Recovered;
         cluster.until("the loss is noticed", || !is_recovered());
-        cluster.pass(SECOND);
+        cluster.advance(SECOND);
         cluster.disk(2).crash_after(3 * points);
         cluster.bucket().set_faults(healthy());
         cluster.until("the recovery ends", || {

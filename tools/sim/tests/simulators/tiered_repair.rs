@@ -36,7 +36,7 @@ fn upload_to(cluster: &Script, broker: u32, values: Range<u64>) {
     cluster.until("records are uploaded", || {
         cluster.tiers(broker).tiered_end.0 == values.end
     });
-    cluster.pass(2 * SECOND);
+    cluster.advance(2 * SECOND);
 }
 
 fn damage(cluster: &Script, suffix: &str, damage: Damage) {
@@ -84,7 +84,7 @@ fn a_partly_evicted_object_is_repaired_from_both_tiers() {
     let cluster = Script::start(1, &[2], &settings);
     cluster.bucket().set_faults(outage());
     cluster.produce(0..10);
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     cluster.produce(10..20);
     cluster.bucket().set_faults(healthy());
     cluster.until_evicted(2, 10);
@@ -126,7 +126,7 @@ fn an_older_head_is_extended_by_a_leader_with_or_without_its_disk() {
         cluster.restart(2);
         assert_eq!(cluster.produce(20..30), 20);
         cluster.until_evicted(2, 30);
-        cluster.pass(5 * SECOND);
+        cluster.advance(5 * SECOND);
         assert_eq!(cluster.read(2, 0..30), Vec::from_iter(0..30));
     }
 }
@@ -171,7 +171,7 @@ fn later_objects_survive_a_disk_and_a_head_that_are_both_older() {
         cluster.restart(1);
         cluster.produce(20..25);
         for _ in 0..2 {
-            cluster.pass(20 * SECOND);
+            cluster.advance(20 * SECOND);
             assert_eq!(cluster.head().entries.last().unwrap().id, last.id);
             assert_eq!(cluster.bucket().object(&last_key), object);
             cluster.crash(1);
@@ -190,14 +190,14 @@ fn a_follower_that_missed_a_compaction_keeps_the_records_of_a_lost_object() {
     damage(&cluster, ".data", |_| None);
     cluster.restart(3);
     cluster.until_in_sync(&[2, 3]);
-    cluster.pass(10 * SECOND);
+    cluster.advance(10 * SECOND);
     assert_eq!(cluster.tiers(3).local_start.0, 0);
     assert_eq!(cluster.read(3, 0..10), Vec::from_iter(0..10));
 }
 
 #[test]
-fn a_replica_that_restarts_after_the_store_sets_the_records_of_a_lost_object_aside() {
-    for (leads, is_lost) in [(false, false), (false, true), (true, false), (true, true)] {
+fn a_replica_restarted_after_the_store_backs_up_records_of_a_lost_object() {
+    for (is_leader, is_lost) in [(false, false), (false, true), (true, false), (true, true)] {
         let settings = [
             ("local.retention.ms", "-2"),
             ("unclean.leader.election.enable", "true"),
@@ -206,7 +206,7 @@ fn a_replica_that_restarts_after_the_store_sets_the_records_of_a_lost_object_asi
         upload(&cluster, 0, 10);
         cluster.stop(3);
         upload(&cluster, 10, 20);
-        match leads {
+        match is_leader {
             true => cluster.lose_disk(2),
             false => {
                 cluster.configure(&[("local.retention.ms", "1000")]);

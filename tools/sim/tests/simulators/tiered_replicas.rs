@@ -16,7 +16,7 @@ pub(crate) const SWITCH_OFF: [(&str, &str); 2] = [
 
 pub(crate) fn outage() -> Faults {
     Faults {
-        away: true,
+        is_unavailable: true,
         ..healthy()
     }
 }
@@ -26,7 +26,7 @@ fn a_deposed_leader_can_neither_commit_nor_evict() {
     let cluster = Script::start(1, &[2, 3], &[]);
     cluster.produce(0..10);
     cluster.until_evicted(2, 10);
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     let bucket = cluster.bucket();
     bucket.set_faults(Faults {
         latency: SECOND..SECOND,
@@ -38,7 +38,7 @@ fn a_deposed_leader_can_neither_commit_nor_evict() {
         !bucket.audit(log).unwrap().orphans.is_empty()
     });
     // The response takes half a second, and the commit as long to arrive.
-    cluster.pass(SECOND * 3 / 4);
+    cluster.advance(SECOND * 3 / 4);
     cluster.world.pause(ProcessId(2));
     cluster.isolate(2);
     assert_eq!(cluster.head().tiered_end.0, 10);
@@ -46,10 +46,10 @@ fn a_deposed_leader_can_neither_commit_nor_evict() {
     bucket.set_faults(healthy());
     cluster.produce(20..30);
     cluster.until_evicted(3, 30);
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     let (head, puts) = (cluster.head(), bucket.requests().puts);
     cluster.world.resume(ProcessId(2));
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     assert!(bucket.requests().puts > puts, "no commit was under way");
     assert_eq!(cluster.head(), head);
     assert_eq!(cluster.tiers(2).local_start.0, 10);
@@ -70,7 +70,7 @@ fn a_leader_with_other_segment_boundaries_continues_the_upload() {
     );
     for first in [0, 10] {
         cluster.produce(first..first + 10);
-        cluster.pass(SECOND);
+        cluster.advance(SECOND);
     }
     cluster.configure(&[("segment.ms", "3600000")]);
     cluster.reassign(&[2, 3]);
@@ -82,7 +82,7 @@ fn a_leader_with_other_segment_boundaries_continues_the_upload() {
     cluster.until_evicted(2, 20);
     cluster.bucket().set_faults(outage());
     cluster.produce(20..30);
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     assert_eq!(
         cluster.tiers(3).local_start.0,
         0,
@@ -105,7 +105,7 @@ fn replace_the_only_replica(local_retention_ms: &str, local_start: u64) {
         cluster.tiers(2).tiered_end.0 == 990
     });
     cluster.until_evicted(2, local_start);
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     cluster.bucket().set_faults(outage());
     cluster.produce(990..1000);
     cluster.reassign(&[3]);
@@ -146,13 +146,13 @@ fn a_returning_replica_skips_evicted_records_and_knows_their_transactions() {
     let aborted = cluster.begin("aborted", 100..110);
     cluster.crash(3);
     cluster.produce(10..20);
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     let open = cluster.begin("open", 200..210);
     cluster.end(aborted, Abort);
     cluster.until_evicted(2, 30);
     cluster.restart(3);
     cluster.until_in_sync(&[2, 3]);
-    cluster.pass(2 * SECOND);
+    cluster.advance(2 * SECOND);
     cluster.crash(2);
     cluster.end(open, Abort);
     let end = cluster.produce(20..30) + 10;
@@ -161,10 +161,10 @@ fn a_returning_replica_skips_evicted_records_and_knows_their_transactions() {
 }
 
 /// Returns a cluster in which broker 2 leads with all 20 records, and broker 3 has the last 10.
-fn with_unlike_local_starts() -> Script {
+fn with_different_local_starts() -> Script {
     let cluster = Script::start(5, &[2, 3], &[("local.retention.ms", "-2")]);
     cluster.produce(0..10);
-    cluster.pass(3 * SECOND);
+    cluster.advance(3 * SECOND);
     cluster.stop(2);
     cluster.configure(&[("local.retention.ms", "100")]);
     cluster.until_evicted(3, 10);
@@ -185,10 +185,10 @@ fn with_unlike_local_starts() -> Script {
 
 #[test]
 fn disabling_tiering_keeps_records_held_by_all_in_sync_replicas() {
-    let cluster = with_unlike_local_starts();
+    let cluster = with_different_local_starts();
     cluster.configure(&SWITCH_OFF);
     cluster.until("the head is empty", || cluster.head().entries.is_empty());
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     for broker in [2, 3] {
         assert_eq!(cluster.tiers(broker).log_start.0, 10);
         assert_eq!(cluster.read(broker, 10..20), Vec::from_iter(10..20));
@@ -197,7 +197,7 @@ fn disabling_tiering_keeps_records_held_by_all_in_sync_replicas() {
 
 #[test]
 fn a_replica_that_missed_disabling_tiering_copies_the_log_again() {
-    let cluster = with_unlike_local_starts();
+    let cluster = with_different_local_starts();
     cluster.crash(3);
     cluster.until_in_sync(&[2]);
     cluster.configure(&SWITCH_OFF);

@@ -18,13 +18,13 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A head that is not rebuilt, because a later version may have written it.
 const LATER_HEAD: &str = "MRH2";
 
-fn until_uploaded(cluster: &Script, end: u64) {
+fn wait_until_uploaded(cluster: &Script, end: u64) {
     cluster.until("records are uploaded", || {
         cluster.head().tiered_end.0 == end
     });
 }
 
-fn until_no_data_is_stored(cluster: &Script) {
+fn wait_until_no_data_is_stored(cluster: &Script) {
     cluster.until("the objects are deleted", || {
         cluster
             .bucket()
@@ -38,23 +38,23 @@ fn until_no_data_is_stored(cluster: &Script) {
 fn a_single_record_is_uploaded_and_then_no_request_follows() {
     let cluster = Script::start(1, &[2, 3], &[]);
     cluster.produce(0..1);
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     assert_eq!(cluster.head().tiered_end.0, 1);
     // The snapshot of the metadata follows within a minute.
-    cluster.pass(70 * SECOND);
+    cluster.advance(70 * SECOND);
     let (head, requests) = (cluster.head(), cluster.bucket().requests());
-    cluster.pass(70 * SECOND);
+    cluster.advance(70 * SECOND);
     assert_eq!(cluster.bucket().requests(), requests);
 
     cluster.crash(2);
     cluster.until_in_sync(&[3]);
     cluster.restart(2);
-    cluster.pass(10 * SECOND);
+    cluster.advance(10 * SECOND);
     assert_eq!(cluster.head(), head, "an idle partition was claimed");
 }
 
 #[test]
-fn the_log_start_in_the_head_holds_for_a_replica_that_missed_it() {
+fn the_log_start_in_the_head_applies_to_a_replica_that_missed_it() {
     let cluster = Script::start(1, &[2, 3], &[]);
     cluster.produce(0..10);
     cluster.until_evicted(3, 10);
@@ -87,7 +87,7 @@ fn local_service_continues_through_an_outage_with_a_restart() {
     cluster.bucket().set_faults(outage());
     for base in [10, 20, 30] {
         cluster.produce(base..base + 10);
-        cluster.pass(1200 * SECOND);
+        cluster.advance(1200 * SECOND);
         cluster.crash(2);
         cluster.restart(2);
         assert_eq!(
@@ -101,7 +101,7 @@ fn local_service_continues_through_an_outage_with_a_restart() {
     cluster.crash(2);
     cluster.restart(2);
     cluster.bucket().set_faults(healthy());
-    until_uploaded(&cluster, 40);
+    wait_until_uploaded(&cluster, 40);
     assert_eq!(cluster.read(2, 0..40), Vec::from_iter(0..40));
 }
 
@@ -114,10 +114,10 @@ fn a_crash_at_any_step_of_an_upload_leaves_no_gap_and_no_orphan() {
         cluster.until("a request starts", || {
             cluster.bucket().requests().puts > puts
         });
-        cluster.pass(Duration::from_millis(4 * step));
+        cluster.advance(Duration::from_millis(4 * step));
         cluster.crash(2);
         cluster.restart(2);
-        until_uploaded(&cluster, step + 1);
+        wait_until_uploaded(&cluster, step + 1);
     }
     let log = cluster.metadata().log;
     cluster.until("orphans are swept", || {
@@ -134,7 +134,7 @@ fn a_disk_that_fills_up_during_an_outage_recovers_by_eviction() {
     cluster.bucket().set_faults(outage());
     for base in (1000..9000).step_by(1000) {
         cluster.produce(base..base + 1000);
-        cluster.pass(SECOND);
+        cluster.advance(SECOND);
     }
     let disk = cluster.disk(2);
     disk.set_capacity(Some(disk.allocated()));
@@ -152,19 +152,19 @@ fn a_disk_that_fills_up_during_an_outage_recovers_by_eviction() {
 fn a_head_of_a_later_format_stops_uploads_and_eviction_until_it_is_restored() {
     let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "5000")]);
     cluster.produce(0..10);
-    until_uploaded(&cluster, 10);
-    cluster.pass(SECOND);
+    wait_until_uploaded(&cluster, 10);
+    cluster.advance(SECOND);
     let (bucket, key) = (cluster.bucket(), keys::head(cluster.metadata().log));
     let head = bucket.object(&key);
     bucket.set_object(&key, Some(Bytes::from(LATER_HEAD)));
     cluster.produce(10..20);
-    cluster.pass(10 * SECOND);
+    cluster.advance(10 * SECOND);
     assert_eq!(bucket.object(&key), Some(Bytes::from(LATER_HEAD)));
     assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
     cluster.crash(2);
     cluster.until_in_sync(&[3]);
     cluster.restart(2);
-    cluster.pass(10 * SECOND);
+    cluster.advance(10 * SECOND);
     assert_eq!([2, 3].map(|it| cluster.tiers(it).local_start.0), [0, 0]);
     bucket.set_object(&key, head);
     cluster.until_evicted(3, 20);
@@ -177,7 +177,7 @@ fn tiering_can_be_enabled_on_a_full_disk() {
     let cluster = Script::start(1, &[2], &[("remote.storage.enable", "false")]);
     for base in (0..4000).step_by(1000) {
         cluster.produce(base..base + 1000);
-        cluster.pass(SECOND);
+        cluster.advance(SECOND);
     }
     let disk = cluster.disk(2);
     disk.set_capacity(Some(disk.allocated()));
@@ -191,18 +191,18 @@ fn eviction_stays_suspended_after_all_replicas_restart() {
     for replicas in [&[2][..], &[2, 3]] {
         let cluster = Script::start(1, replicas, &[("local.retention.ms", "5000")]);
         cluster.produce(0..10);
-        until_uploaded(&cluster, 10);
-        cluster.pass(SECOND);
+        wait_until_uploaded(&cluster, 10);
+        cluster.advance(SECOND);
         let (bucket, key) = (cluster.bucket(), keys::head(cluster.metadata().log));
         let head = bucket.object(&key);
         bucket.set_object(&key, Some(Bytes::from(LATER_HEAD)));
         cluster.produce(10..20);
-        cluster.pass(10 * SECOND);
+        cluster.advance(10 * SECOND);
         // The outage keeps the next leader from finding the fault again.
         bucket.set_faults(outage());
         replicas.iter().for_each(|it| cluster.crash(*it));
         replicas.iter().for_each(|it| cluster.restart(*it));
-        cluster.pass(15 * SECOND);
+        cluster.advance(15 * SECOND);
         for &broker in replicas {
             let tiers = cluster.tiers(broker);
             assert_eq!((tiers.local_start.0, tiers.tiered_end.0), (0, 10));
@@ -217,7 +217,7 @@ fn eviction_stays_suspended_after_all_replicas_restart() {
 }
 
 #[test]
-fn retention_passes_the_bucket_during_an_outage() {
+fn retention_advances_past_the_tiered_end_during_an_outage() {
     let cluster = Script::start(1, &[2, 3], &[("retention.ms", "5000")]);
     cluster.produce(0..10);
     cluster.until_evicted(2, 10);
@@ -226,9 +226,9 @@ fn retention_passes_the_bucket_during_an_outage() {
     cluster.until("the backlog expires", || cluster.tiers(3).log_start.0 == 20);
     cluster.bucket().set_faults(healthy());
     cluster.produce(20..30);
-    until_uploaded(&cluster, 30);
+    wait_until_uploaded(&cluster, 30);
     assert_eq!(cluster.head().log_start.0, 20);
-    until_no_data_is_stored(&cluster);
+    wait_until_no_data_is_stored(&cluster);
     assert_eq!(cluster.tiers(3).log_start.0, 30);
 }
 
@@ -239,9 +239,9 @@ fn the_objects_of_an_unopened_log_expire() {
     cluster.until_evicted(2, 10);
     cluster.crash(2);
     cluster.restart(2);
-    cluster.pass(20 * SECOND);
+    cluster.advance(20 * SECOND);
     assert_eq!(cluster.head().log_start.0, 0);
-    until_no_data_is_stored(&cluster);
+    wait_until_no_data_is_stored(&cluster);
 }
 
 #[test]
@@ -254,14 +254,14 @@ fn copying_and_tiering_can_be_switched_off_and_on() {
         ("local.retention.ms", "-2"),
     ]);
     cluster.produce(10..20);
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     assert_eq!(cluster.head().tiered_end.0, 10);
     assert_eq!(cluster.read(2, 0..20), Vec::from_iter(0..20));
     cluster.configure(&[("remote.log.copy.disable", "false")]);
-    until_uploaded(&cluster, 20);
+    wait_until_uploaded(&cluster, 20);
 
     cluster.configure(&SWITCH_OFF);
-    until_no_data_is_stored(&cluster);
+    wait_until_no_data_is_stored(&cluster);
     cluster.produce(20..30);
     cluster.configure(&[
         ("remote.storage.enable", "true"),
@@ -278,18 +278,18 @@ fn copying_and_tiering_can_be_switched_off_and_on() {
 fn switching_off_and_on_during_an_outage_keeps_the_local_records() {
     let cluster = Script::start(1, &[2, 3], &[("local.retention.ms", "-2")]);
     cluster.produce(0..10);
-    until_uploaded(&cluster, 10);
-    cluster.pass(SECOND);
+    wait_until_uploaded(&cluster, 10);
+    cluster.advance(SECOND);
     cluster.bucket().set_faults(outage());
     cluster.configure(&SWITCH_OFF);
-    cluster.pass(3 * SECOND);
+    cluster.advance(3 * SECOND);
     cluster.configure(&[
         ("remote.storage.enable", "true"),
         ("local.retention.ms", "100"),
     ]);
-    cluster.pass(3 * SECOND);
+    cluster.advance(3 * SECOND);
     cluster.bucket().set_faults(healthy());
-    cluster.pass(5 * SECOND);
+    cluster.advance(5 * SECOND);
     for broker in [2, 3] {
         cluster.until_evicted(broker, 10);
         assert_eq!(cluster.tiers(broker).log_start.0, 0);
@@ -305,22 +305,22 @@ fn each_batch_waits_for_the_copy_lag() {
     ];
     let cluster = Script::start(1, &[2], &settings);
     cluster.produce(0..10);
-    cluster.pass(8 * SECOND);
+    cluster.advance(8 * SECOND);
     cluster.produce(10..20);
     for end in [0, 10, 20] {
         assert_eq!(cluster.head().tiered_end.0, end);
-        cluster.pass(6 * SECOND);
+        cluster.advance(6 * SECOND);
     }
 }
 
 #[test]
-fn an_abort_is_known_in_every_object_of_its_transaction() {
+fn an_abort_is_listed_in_every_object_of_its_transaction() {
     let cluster = Script::start(1, &[2], &[]);
     let transaction = cluster.begin("slow", 0..10);
     for base in (10..4010).step_by(1000) {
         cluster.produce(base..base + 1000);
     }
-    cluster.pass(3 * SECOND);
+    cluster.advance(3 * SECOND);
     cluster.end(transaction, Abort);
     cluster.until_evicted(2, 4011);
     assert!(cluster.head().entries.len() > 1);
@@ -336,13 +336,13 @@ fn cached_records_are_uploaded_only_when_they_are_durable() {
     ];
     let cluster = Script::start(1, &[2], &settings);
     cluster.produce(0..10);
-    cluster.pass(2 * SECOND);
+    cluster.advance(2 * SECOND);
     assert_eq!(
         cluster.head().tiered_end.0,
         0,
         "the bucket is ahead of the disk"
     );
-    until_uploaded(&cluster, 10);
+    wait_until_uploaded(&cluster, 10);
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn a_log_that_may_have_been_compacted_replaces_the_objects_of_an_earlier_leader(
         cluster.produce(base..base + 1000);
     }
     // A reopened log does not know whether its sealed segments are complete.
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
     cluster.crash(2);
     cluster.restart(2);
     cluster.bucket().set_faults(Faults {
@@ -407,14 +407,14 @@ mod planted {
     #[should_panic(expected = "aborted records are visible")]
     fn an_upload_above_the_last_stable_offset_is_detected() {
         plant(Some(Planted::UploadAboveStable));
-        super::an_abort_is_known_in_every_object_of_its_transaction();
+        super::an_abort_is_listed_in_every_object_of_its_transaction();
     }
 
     #[test]
     #[should_panic(expected = "aborted records are visible")]
     fn an_abort_that_is_listed_only_beside_its_marker_is_detected() {
         tier::plant(Some(tier::Planted::AbortedOnlyWithMarker));
-        super::an_abort_is_known_in_every_object_of_its_transaction();
+        super::an_abort_is_listed_in_every_object_of_its_transaction();
     }
 
     #[test]

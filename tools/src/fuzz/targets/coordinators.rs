@@ -18,7 +18,7 @@ pub(super) fn targets() -> Vec<Target> {
 
 /// Returns a record for each state and version, as the key length, the key and the value.
 fn records() -> Vec<Vec<u8>> {
-    let each = TransactionState::ALL.into_iter().flat_map(|state| {
+    let per_state = TransactionState::ALL.into_iter().flat_map(|state| {
         let record = TransactionRecord {
             transactional_id: "orders-1".to_owned(),
             value: Some(TransactionValue {
@@ -40,7 +40,7 @@ fn records() -> Vec<Vec<u8>> {
         let levels = [TransactionVersion::Tv0, TransactionVersion::Tv2];
         levels.map(|level| bytes_of(&record.encode(level)))
     });
-    each.collect()
+    per_state.collect()
 }
 
 fn bytes_of(record: &Record) -> Vec<u8> {

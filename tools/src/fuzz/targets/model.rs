@@ -20,7 +20,7 @@ pub(super) fn targets() -> Vec<Target> {
 }
 
 /// Returns a batch with null, empty and repeated parts.
-fn batch_of_everything() -> BatchBuilder {
+fn edge_case_batch() -> BatchBuilder {
     let mut builder = BatchBuilder::new();
     let headers = [
         Header {
@@ -75,7 +75,7 @@ fn specs() -> impl Iterator<Item = BatchSpec> {
 fn batches() -> Vec<Vec<u8>> {
     specs()
         .map(|spec| {
-            batch_of_everything()
+            edge_case_batch()
                 .build(&spec)
                 .expect("the batch has records")
         })
@@ -85,7 +85,7 @@ fn batches() -> Vec<Vec<u8>> {
 pub(super) fn frames() -> Vec<Vec<u8>> {
     let frame = |spec| {
         let mut out = BytesMut::new();
-        batch_of_everything()
+        edge_case_batch()
             .build_frame(LogId::default(), &spec, &mut out)
             .expect("the batch has records");
         out.to_vec()

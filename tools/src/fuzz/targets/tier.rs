@@ -52,7 +52,7 @@ fn page(input: &[u8]) {
     let id = seed_entry(1).id;
     for bytes in raw_and_sealed(input) {
         if let Ok(entries) = decode_page(&bytes, LOG, id) {
-            assert!(Seek::Offset(id.base).among(&entries).is_some());
+            assert!(Seek::Offset(id.base).find_in(&entries).is_some());
         }
     }
 }

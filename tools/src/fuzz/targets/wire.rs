@@ -18,7 +18,7 @@ use super::wire_groups;
 
 /// The first input byte for bodies that feed a reader in chunks. It selects 11-byte chunks and
 /// frames sealed with seed 0.
-const PIECES: u8 = 10;
+const CHUNK_SELECTOR: u8 = 10;
 
 /// Returns the targets of `millrace-wire`.
 pub(super) fn targets() -> Vec<Target> {
@@ -241,7 +241,7 @@ fn frames() -> Vec<Vec<u8>> {
     let frames: Vec<_> = super::model::frames().into_iter().map(resealed).collect();
     frames
         .chunks(2)
-        .map(|pair| [&[PIECES], pair.concat().as_slice()].concat())
+        .map(|pair| [&[CHUNK_SELECTOR], pair.concat().as_slice()].concat())
         .collect()
 }
 
@@ -251,12 +251,12 @@ fn acks() -> Vec<Vec<u8>> {
         Ack::refused(ErrorCode::MessageTooLarge, Offset(5)),
     ];
     let bytes: Vec<u8> = acks.iter().flat_map(|ack| ack.to_bytes()).collect();
-    vec![[&[PIECES], bytes.as_slice()].concat()]
+    vec![[&[CHUNK_SELECTOR], bytes.as_slice()].concat()]
 }
 
 /// Returns quorum messages and a broker name.
 fn quorum() -> Vec<Vec<u8>> {
-    let mut messages = bytes::BytesMut::from(&[PIECES][..]);
+    let mut messages = bytes::BytesMut::from(&[CHUNK_SELECTOR][..]);
     for message in [&b"pre-vote"[..], b"", b"append"] {
         put_quorum_message(&mut messages, message);
     }
@@ -268,7 +268,7 @@ fn quorum() -> Vec<Vec<u8>> {
 fn records() -> Vec<Vec<u8>> {
     let (log, session) = (log(), 3);
     let followers = [FollowerBody::Progress(Offset(9)), FollowerBody::Unsubscribe];
-    let mut follower = bytes::BytesMut::from(&[PIECES][..]);
+    let mut follower = bytes::BytesMut::from(&[CHUNK_SELECTOR][..]);
     for body in followers {
         let epoch = LeaderEpoch(5);
         let record = FollowerRecord {
@@ -284,7 +284,7 @@ fn records() -> Vec<Vec<u8>> {
         log_start: Offset(1),
         end: Offset(9),
     };
-    let mut leader = bytes::BytesMut::from(&[PIECES][..]);
+    let mut leader = bytes::BytesMut::from(&[CHUNK_SELECTOR][..]);
     for body in [
         LeaderBody::Frames { len: 32, mark },
         LeaderBody::Watermark(mark),

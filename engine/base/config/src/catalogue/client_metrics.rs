@@ -7,14 +7,14 @@ pub(super) const FAMILIES: &[Family] = &[Family {
     without_effect: None,
     rows: &[
         int("interval.ms")
-            .is("300000")
+            .with_default("300000")
             .within(100, 3_600_000)
             .description("Interval at which clients push these metrics."),
-        list("match").is("").description(
+        list("match").with_default("").description(
             "Clients that push these metrics: a comma-separated list of name=expression.",
         ),
         list("metrics")
-            .is("")
+            .with_default("")
             .description("Name prefixes of the metrics to push, or * for all."),
     ],
 }];

@@ -32,7 +32,7 @@ pub fn broker(name: &str) -> Option<Setting> {
 
 /// Returns all broker settings.
 pub fn brokers() -> impl Iterator<Item = Setting> {
-    of(brokers::FAMILIES).chain(topics::BROKER_DEFAULTS.iter().flat_map(settings_of))
+    all_settings(brokers::FAMILIES).chain(topics::BROKER_DEFAULTS.iter().flat_map(settings_of))
 }
 
 /// Looks up a topic setting by name.
@@ -62,12 +62,12 @@ pub fn topics() -> impl Iterator<Item = Setting> {
 
 /// Returns all per-group settings.
 pub fn groups() -> impl Iterator<Item = Setting> {
-    of(&[groups::FAMILIES, share::GROUP])
+    all_settings(&[groups::FAMILIES, share::GROUP])
 }
 
 /// Returns all settings of a client metrics subscription.
 pub fn client_metrics() -> impl Iterator<Item = Setting> {
-    of(&[client_metrics::FAMILIES])
+    all_settings(&[client_metrics::FAMILIES])
 }
 
 /// A row together with its family.
@@ -82,12 +82,12 @@ pub struct Setting {
 impl Setting {
     /// Returns the reason the setting has no effect, or `None` if it is implemented.
     #[must_use]
-    pub fn without_effect(&self) -> Option<&'static str> {
+    pub fn no_effect_reason(&self) -> Option<&'static str> {
         self.family.without_effect
     }
 }
 
-fn of(files: &'static [&'static [Family]]) -> impl Iterator<Item = Setting> {
+fn all_settings(files: &'static [&'static [Family]]) -> impl Iterator<Item = Setting> {
     let families = files.iter().flat_map(|families| families.iter());
     families.flat_map(settings_of)
 }
@@ -133,8 +133,8 @@ mod tests {
     fn kafka_settings_are_known() {
         assert!(brokers().count() >= 360 && topics().count() >= 34);
         let threads = broker("num.io.threads").unwrap();
-        assert_eq!(threads.row.change, Change::Everywhere);
-        assert!(threads.without_effect().is_some());
+        assert_eq!(threads.row.change, Change::ClusterWide);
+        assert!(threads.no_effect_reason().is_some());
         let hours = broker("log.retention.hours").unwrap();
         assert_eq!(hours.row.alias_of, Some(("log.retention.ms", Unit::Hours)));
         assert!(broker("log.retention.hour").is_none());

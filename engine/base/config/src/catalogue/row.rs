@@ -70,13 +70,13 @@ pub enum Constraint {
     /// No constraint.
     Any,
     /// A number in this inclusive range.
-    Within(i64, i64),
+    Range(i64, i64),
     /// A number in this inclusive range, or -1.
-    WithinOrMinusOne(i64, i64),
+    RangeOrMinusOne(i64, i64),
     /// One of these values. For a list, the constraint applies to each element.
-    Of(&'static [&'static str]),
+    OneOf(&'static [&'static str]),
     /// One of these values, ignoring case.
-    OfInAnyCase(&'static [&'static str]),
+    OneOfIgnoringCase(&'static [&'static str]),
 }
 
 /// The dynamic update mode of a broker setting.
@@ -87,7 +87,7 @@ pub enum Change {
     /// Can be updated per broker.
     PerBroker,
     /// Can be updated per broker or cluster-wide.
-    Everywhere,
+    ClusterWide,
 }
 
 /// The unit of an alias, relative to the key that it maps to.
@@ -140,7 +140,7 @@ impl Row {
             Kind::Long => self.number(value, i64::MIN, i64::MAX),
             Kind::Double => self.double(value),
             Kind::List => self.list(value),
-            Kind::String | Kind::Class | Kind::Password => self.one(value),
+            Kind::String | Kind::Class | Kind::Password => self.check_value(value),
         }
     }
 
@@ -148,7 +148,7 @@ impl Row {
     #[must_use]
     pub fn tolerates(&self, value: &str) -> bool {
         let is_in_range =
-            matches!(self.constraint, Constraint::Within(..)) && self.canonical(value).is_ok();
+            matches!(self.constraint, Constraint::Range(..)) && self.canonical(value).is_ok();
         self.tolerated.is_none_or(|values| {
             is_in_range || self.default == Some(value) || values.contains(&value)
         })
@@ -156,9 +156,11 @@ impl Row {
 
     fn number(&self, value: &str, min: i64, max: i64) -> Result<String, String> {
         let (min, max, may_be_minus_one) = match self.constraint {
-            Constraint::Within(from, to) => (min.max(from), max.min(to), false),
-            Constraint::WithinOrMinusOne(from, to) => (from, to, true),
-            Constraint::Any | Constraint::Of(_) | Constraint::OfInAnyCase(_) => (min, max, false),
+            Constraint::Range(from, to) => (min.max(from), max.min(to), false),
+            Constraint::RangeOrMinusOne(from, to) => (from, to, true),
+            Constraint::Any | Constraint::OneOf(_) | Constraint::OneOfIgnoringCase(_) => {
+                (min, max, false)
+            }
         };
         let number = value.parse().ok().or_else(|| self.in_units(value));
         match number {
@@ -189,7 +191,7 @@ impl Row {
             .ok()
             .filter(|number| number.is_finite());
         match (number, self.constraint) {
-            (Some(number), Constraint::Within(min, max))
+            (Some(number), Constraint::Range(min, max))
                 if number < min as f64 || number > max as f64 =>
             {
                 Err(format!("must be a number from {min} to {max}"))
@@ -206,30 +208,30 @@ impl Row {
         }
         let elements: Result<Vec<String>, String> = value
             .split(',')
-            .map(|element| self.one(element.trim()))
+            .map(|element| self.check_value(element.trim()))
             .collect();
         Ok(elements?.join(","))
     }
 
-    fn one(&self, value: &str) -> Result<String, String> {
+    fn check_value(&self, value: &str) -> Result<String, String> {
         let is_legal = match self.constraint {
-            Constraint::Of(known) => known.contains(&value),
-            Constraint::OfInAnyCase(known) => {
-                known.iter().any(|known| known.eq_ignore_ascii_case(value))
-            }
-            Constraint::Any | Constraint::Within(..) | Constraint::WithinOrMinusOne(..) => true,
+            Constraint::OneOf(allowed) => allowed.contains(&value),
+            Constraint::OneOfIgnoringCase(allowed) => allowed
+                .iter()
+                .any(|allowed| allowed.eq_ignore_ascii_case(value)),
+            Constraint::Any | Constraint::Range(..) | Constraint::RangeOrMinusOne(..) => true,
         };
         match self.constraint {
             _ if is_legal => Ok(value.to_owned()),
-            Constraint::Of(known) | Constraint::OfInAnyCase(known) => {
-                Err(format!("must be one of {}", known.join(", ")))
+            Constraint::OneOf(allowed) | Constraint::OneOfIgnoringCase(allowed) => {
+                Err(format!("must be one of {}", allowed.join(", ")))
             }
             _ => unreachable!("the other constraints accept every string"),
         }
     }
 }
 
-/// Builder methods for the tables: `int("num.io.threads").is("8").from(1).everywhere()`.
+/// Builder methods for the tables: `int("num.io.threads").with_default("8").from(1).cluster_wide()`.
 impl Row {
     const fn new(name: &'static str, kind: Kind) -> Self {
         Self {
@@ -247,7 +249,7 @@ impl Row {
     }
 
     /// Sets the default.
-    pub(super) const fn is(mut self, default: &'static str) -> Self {
+    pub(super) const fn with_default(mut self, default: &'static str) -> Self {
         self.default = Some(default);
         self
     }
@@ -259,25 +261,25 @@ impl Row {
 
     /// Sets the minimum and maximum.
     pub(super) const fn within(mut self, min: i64, max: i64) -> Self {
-        self.constraint = Constraint::Within(min, max);
+        self.constraint = Constraint::Range(min, max);
         self
     }
 
     /// Sets the minimum and maximum, and also allows -1.
     pub(super) const fn within_or_minus_one(mut self, min: i64, max: i64) -> Self {
-        self.constraint = Constraint::WithinOrMinusOne(min, max);
+        self.constraint = Constraint::RangeOrMinusOne(min, max);
         self
     }
 
     /// Sets the valid values.
     pub(super) const fn of(mut self, values: &'static [&'static str]) -> Self {
-        self.constraint = Constraint::Of(values);
+        self.constraint = Constraint::OneOf(values);
         self
     }
 
     /// Sets the valid values, ignoring case.
     pub(super) const fn of_in_any_case(mut self, values: &'static [&'static str]) -> Self {
-        self.constraint = Constraint::OfInAnyCase(values);
+        self.constraint = Constraint::OneOfIgnoringCase(values);
         self
     }
 
@@ -288,8 +290,8 @@ impl Row {
     }
 
     /// Allows per-broker and cluster-wide updates.
-    pub(super) const fn everywhere(mut self) -> Self {
-        self.change = Change::Everywhere;
+    pub(super) const fn cluster_wide(mut self) -> Self {
+        self.change = Change::ClusterWide;
         self
     }
 
@@ -312,7 +314,7 @@ impl Row {
     }
 
     /// Rejects all values but the default, those in the range, and these.
-    pub(super) const fn only(mut self, values: &'static [&'static str]) -> Self {
+    pub(super) const fn tolerate_only(mut self, values: &'static [&'static str]) -> Self {
         self.tolerated = Some(values);
         self
     }

@@ -34,14 +34,14 @@ pub(super) static SETTINGS: LazyLock<Vec<Family>> = LazyLock::new(|| {
 pub(super) static BROKER_DEFAULTS: LazyLock<Vec<Family>> = LazyLock::new(|| {
     let defaults = TOPIC_SETTINGS.iter().filter_map(|setting| {
         let name = setting.broker_name()?;
-        let mut listed = super::of(super::brokers::FAMILIES);
+        let mut listed = super::all_settings(super::brokers::FAMILIES);
         if CONFIGURATION_ONLY.contains(&name) || listed.any(|known| known.row.name == name) {
             return None;
         }
         Some(Family {
             help: format!("Default of {}. {}", setting.name, setting.help).leak(),
             without_effect: setting.without_effect,
-            rows: vec![row(name, setting).everywhere()].leak(),
+            rows: vec![row(name, setting).cluster_wide()].leak(),
         })
     });
     defaults.collect()
@@ -71,5 +71,5 @@ fn row(name: &'static str, setting: &SettingDefinition) -> Row {
         ValidValues::ListOf(names) => list(name).of(names),
         ValidValues::Replicas => list(name),
     };
-    row.is(setting.default_value().leak())
+    row.with_default(setting.default_value().leak())
 }

@@ -49,12 +49,12 @@ fn mode(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
 fn unusable(host: &HostInfo, directory: &Path) -> Option<Finding> {
     let path = directory.display();
     let (user, group) = host.user;
-    if let Some(kept) = state_kept_instead(host, directory) {
+    if let Some(state_directory) = persistent_alternative(host, directory) {
         return Some(error(
             format!("{path} is for temporary files: this service would lose its data"),
             format!(
                 "data.dir = \"{}\", or log.dirs in a Kafka configuration",
-                kept.display()
+                state_directory.display()
             ),
         ));
     }
@@ -70,25 +70,25 @@ fn unusable(host: &HostInfo, directory: &Path) -> Option<Finding> {
             "choose another --data-dir; MirrorMaker copies the topics while both run",
         ));
     }
-    if let Some(kept) = &host.inaccessible_file {
+    if let Some(state_directory) = &host.inaccessible_file {
         return Some(error(
             format!(
                 "{} belongs to another user, and this broker runs as {user}",
-                kept.display()
+                state_directory.display()
             ),
             format!("sudo chown -R {user}:{group} {path}{}", of_volume(host)),
         ));
     }
-    let held = host.held.as_ref()?;
+    let lock_holder = host.lock_holder.as_ref()?;
     Some(error(
-        held,
+        lock_holder,
         "stop that broker, or choose another --data-dir",
     ))
 }
 
 /// Returns the service's state directory if the data directory is temporary and the state directory
 /// is not.
-fn state_kept_instead<'a>(host: &'a HostInfo, directory: &Path) -> Option<&'a PathBuf> {
+fn persistent_alternative<'a>(host: &'a HostInfo, directory: &Path) -> Option<&'a PathBuf> {
     let is_temporary = |path: &Path| TEMPORARY.iter().any(|parent| path.starts_with(parent));
     let state = host.state_directory.as_ref()?;
     (is_temporary(directory) && !is_temporary(state)).then_some(state)
@@ -96,17 +96,17 @@ fn state_kept_instead<'a>(host: &'a HostInfo, directory: &Path) -> Option<&'a Pa
 
 /// Suggests a fix for the operating system error that made the directory unwritable.
 fn fix_unwritable(reason: &str, path: &str, host: &HostInfo) -> String {
-    let is = |errno: i32| reason.contains(&format!("(os error {errno})"));
+    let is_errno = |errno: i32| reason.contains(&format!("(os error {errno})"));
     let (user, group) = host.user;
-    if is(libc::EEXIST) || is(libc::ENOTDIR) {
+    if is_errno(libc::EEXIST) || is_errno(libc::ENOTDIR) {
         format!("a file is in the way: ls -ld {path}; or another --data-dir")
-    } else if is(libc::ENOSPC) || is(libc::EDQUOT) {
+    } else if is_errno(libc::ENOSPC) || is_errno(libc::EDQUOT) {
         format!("free up space: df -h {path}; df -i {path}; or another --data-dir")
-    } else if is(libc::EROFS) && host.state_directory.is_some() {
+    } else if is_errno(libc::EROFS) && host.state_directory.is_some() {
         format!(
             "mount a volume for {path} in a container, or set ReadWritePaths={path} in the systemd unit (`systemctl edit millrace`); or another --data-dir"
         )
-    } else if is(libc::EROFS) {
+    } else if is_errno(libc::EROFS) {
         format!(
             "mount it writable: mount -o remount,rw $(df --output=target {path} | tail -1); or another --data-dir"
         )
@@ -130,17 +130,17 @@ fn of_volume(host: &HostInfo) -> &'static str {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::super::Severity;
-    use super::super::tests::{assert_one, found, found_with};
+    use super::super::tests::{assert_one, findings_for, findings_with};
     use super::*;
     use crate::config::Layers;
 
     #[test]
     fn an_unusable_directory_reports_the_cause() {
-        let held = found(|host| host.held = Some("in use (process 42)".to_owned()));
-        assert_one(&held, Severity::Error, &["process 42"]);
-        let foreign = found(|host| host.is_of_kafka = true);
+        let locked = findings_for(|host| host.lock_holder = Some("in use (process 42)".to_owned()));
+        assert_one(&locked, Severity::Error, &["process 42"]);
+        let foreign = findings_for(|host| host.is_of_kafka = true);
         assert_one(&foreign, Severity::Error, &["Apache Kafka", "MirrorMaker"]);
-        let full = found(|host| host.free_bytes = Some(5 << 20));
+        let full = findings_for(|host| host.free_bytes = Some(5 << 20));
         assert_one(&full, Severity::Warning, &["5 MiB"]);
     }
 
@@ -154,16 +154,16 @@ mod tests {
             "Permission denied",
             "install -d -o 65532 -g 65532 ./data;",
         ];
-        assert_one(&found(reject), Severity::Error, &parts);
-        let in_a_container = found(|host| {
+        assert_one(&findings_for(reject), Severity::Error, &parts);
+        let in_a_container = findings_for(|host| {
             reject(host);
             host.state_directory = Some("/var/lib/millrace".into());
         });
         assert_one(&in_a_container, Severity::Error, &["volume", "fsGroup"]);
         // The same permissions also prevent checking whether another broker holds the lock.
-        let left_by_root = found(|host| {
+        let left_by_root = findings_for(|host| {
             host.inaccessible_file = Some("./data/lock".into());
-            host.held = Some("cannot open ./data/lock".to_owned());
+            host.lock_holder = Some("cannot open ./data/lock".to_owned());
         });
         let parts = [
             "./data/lock belongs to another",
@@ -174,31 +174,35 @@ mod tests {
 
     #[test]
     fn a_service_requires_a_persistent_data_directory() {
-        let with = |directory: &str, state: Option<&str>| {
+        let findings_for = |directory: &str, state: Option<&str>| {
             let layers = Layers::default().flag("data.dir", directory).unwrap();
-            found_with(layers, |host| {
+            findings_with(layers, |host| {
                 host.state_directory = state.map(PathBuf::from)
             })
         };
         let state = Some("/var/lib/millrace");
         let parts = ["/tmp/kafka-logs", "data.dir = \"/var/lib/millrace\""];
-        assert_one(&with("/tmp/kafka-logs", state), Severity::Error, &parts);
-        assert_eq!(with("/var/lib/millrace", state), []);
-        assert_eq!(with("/tmp/kafka-logs", None), []);
-        assert_eq!(with("/tmp/a/data", Some("/tmp/a")), []);
+        assert_one(
+            &findings_for("/tmp/kafka-logs", state),
+            Severity::Error,
+            &parts,
+        );
+        assert_eq!(findings_for("/var/lib/millrace", state), []);
+        assert_eq!(findings_for("/tmp/kafka-logs", None), []);
+        assert_eq!(findings_for("/tmp/a/data", Some("/tmp/a")), []);
     }
 
     #[test]
     fn missing_direct_io_suggests_buffered_mode() {
         let reject = |host: &mut HostInfo| host.direct_io = DirectIo::Rejected("EINVAL".to_owned());
         assert_one(
-            &found(reject),
+            &findings_for(reject),
             Severity::Error,
             &["EINVAL", "--disk-mode buffered"],
         );
         let buffered = Layers::default().flag("disk.mode", "buffered").unwrap();
         assert_one(
-            &found_with(buffered, reject),
+            &findings_with(buffered, reject),
             Severity::Warning,
             &["for development"],
         );

@@ -41,7 +41,7 @@ pub struct HostInfo {
     /// A broker file in the data directory that this process lacks permission to access.
     pub inaccessible_file: Option<PathBuf>,
     /// A message that identifies the broker holding the directory's lock, if any.
-    pub held: Option<String>,
+    pub lock_holder: Option<String>,
     /// Whether the directory contains Apache Kafka data.
     pub is_of_kafka: bool,
     /// Whether the file system supports direct I/O.
@@ -49,7 +49,7 @@ pub struct HostInfo {
     /// Bytes available to this user in the file system.
     pub free_bytes: Option<u64>,
     /// Whether the kernel reports the free memory.
-    pub knows_free_memory: bool,
+    pub reports_free_memory: bool,
     /// Listener addresses that cannot be bound.
     pub ports: Vec<PortInUse>,
     /// The sysctl `net.core.rmem_max`.
@@ -119,7 +119,7 @@ impl HostInfo {
             state_directory: state_directory(),
             unwritable,
             inaccessible_file: inaccessible_file(&config.data_dir),
-            held: DataDir::probe(&config.data_dir)
+            lock_holder: DataDir::probe(&config.data_dir)
                 .err()
                 .map(|error| error.to_string()),
             is_of_kafka: KAFKA_FILES
@@ -127,7 +127,7 @@ impl HostInfo {
                 .any(|name| config.data_dir.join(name).exists()),
             direct_io,
             free_bytes: space(&config.data_dir).ok().map(|space| space.usable),
-            knows_free_memory: Kernel::this().room().is_some(),
+            reports_free_memory: Kernel::current().room().is_some(),
             ports: ports_in_use(config),
             rmem_max: sysctl("/proc/sys/net/core/rmem_max"),
             wmem_max: sysctl("/proc/sys/net/core/wmem_max"),

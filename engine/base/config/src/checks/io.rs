@@ -56,10 +56,10 @@ fn blocker(host: &HostInfo) -> Option<UringUnavailable> {
         let fix = fix.to_owned();
         Some(UringUnavailable { problem, fix })
     };
-    let Some(lacking) = &host.io_uring else {
+    let Some(reason) = &host.io_uring else {
         return locked_memory(host);
     };
-    match lacking {
+    match reason {
         UnavailableReason::Operations(missing) => blocker(
             format!(
                 "kernel {kernel} lacks the io_uring operations {}",
@@ -113,14 +113,14 @@ fn locked_memory(host: &HostInfo) -> Option<UringUnavailable> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-    use super::super::tests::{assert_one, found, found_with};
+    use super::super::tests::{assert_one, findings_for, findings_with};
     use super::*;
     use crate::checks::Severity;
     use crate::config::Layers;
 
     #[test]
-    fn missing_io_uring_is_not_fatal_and_has_a_remedy() {
-        let switched_off = found(|host| {
+    fn missing_io_uring_is_not_fatal_and_suggests_a_fix() {
+        let switched_off = findings_for(|host| {
             host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM));
             host.io_uring_disabled = Some(2);
         });
@@ -130,16 +130,17 @@ mod tests {
             Severity::Warning,
             &["is 2", "runs without it", fix],
         );
-        let seccomp = found(|host| host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM)));
+        let seccomp =
+            findings_for(|host| host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM)));
         let parts = ["millrace check --seccomp", "seccomp=millrace-seccomp.json"];
         assert_one(&seccomp, Severity::Warning, &parts);
-        let old = found(|host| {
+        let old = findings_for(|host| {
             host.kernel = "5.4.0".to_owned();
             host.io_uring = Some(UnavailableReason::Operations(vec!["openat", "statx"]));
         });
         let parts = ["5.4.0", "openat, statx", "Linux 5.8"];
         assert_one(&old, Severity::Warning, &parts);
-        let locked = found(|host| host.locked_memory.soft = 64 << 10);
+        let locked = findings_for(|host| host.locked_memory.soft = 64 << 10);
         let parts = ["65536 bytes", "ulimit -l", "LimitMEMLOCK"];
         assert_one(&locked, Severity::Warning, &parts);
     }
@@ -148,12 +149,12 @@ mod tests {
     fn an_explicit_io_uring_choice_is_obeyed() {
         let reject =
             |host: &mut HostInfo| host.io_uring = Some(UnavailableReason::Rejected(libc::EPERM));
-        let with = |io| Layers::default().flag("io", io).unwrap();
+        let with_io = |io| Layers::default().flag("io", io).unwrap();
         assert_one(
-            &found_with(with("uring"), reject),
+            &findings_with(with_io("uring"), reject),
             Severity::Error,
             &["not permitted", "io = auto"],
         );
-        assert_eq!(found_with(with("portable"), reject), []);
+        assert_eq!(findings_with(with_io("portable"), reject), []);
     }
 }

@@ -49,7 +49,7 @@ pub struct Kernel {
 
 impl Kernel {
     /// Returns a reader for the running kernel.
-    pub fn this() -> Self {
+    pub fn current() -> Self {
         let root = std::env::var_os(ROOT_VARIABLE);
         Self::new(root.as_deref().unwrap_or("/".as_ref()).as_ref())
     }
@@ -62,13 +62,19 @@ impl Kernel {
     /// Returns the tightest limits of the host and all cgroups, for a process with `cores` cores in
     /// its affinity mask.
     pub fn resources(&self, cores: usize) -> Resources {
-        let unified = self.unified_groups().filter_map(|it| quota_of_unified(&it));
+        let unified = self
+            .unified_groups()
+            .filter_map(|it| unified_cpu_quota(&it));
         let legacy = self.legacy_groups("cpu");
-        let quotas = unified.chain(legacy.filter_map(|it| quota_of_legacy(&it)));
-        let unified = self.unified_groups().filter_map(|it| limit_of_unified(&it));
+        let quotas = unified.chain(legacy.filter_map(|it| legacy_cpu_quota(&it)));
+        let unified = self
+            .unified_groups()
+            .filter_map(|it| unified_memory_limit(&it));
         let legacy = self.legacy_groups("memory");
-        let groups = unified.chain(legacy.filter_map(|it| limit_of_legacy(&it)));
-        let machine = self.machine().map(|room| MemoryLimit::Machine(room.total));
+        let groups = unified.chain(legacy.filter_map(|it| legacy_memory_limit(&it)));
+        let machine = self
+            .host_memory()
+            .map(|available| MemoryLimit::Machine(available.total));
         let limits = groups.map(MemoryLimit::Group).chain(machine);
         Resources {
             cores,
@@ -80,13 +86,13 @@ impl Kernel {
     /// Returns the lowest available memory among the host and the cgroups, or `None` if the host
     /// does not report its memory.
     pub fn room(&self) -> Option<AvailableMemory> {
-        let machine = self.machine()?;
+        let machine = self.host_memory()?;
         let unified = self
             .unified_groups()
-            .filter_map(|group| room_of_unified(&group));
+            .filter_map(|group| unified_available_memory(&group));
         let legacy = self
             .legacy_groups("memory")
-            .filter_map(|group| room_of_legacy(&group));
+            .filter_map(|group| legacy_available_memory(&group));
         // A cgroup limit above the host's memory overstates the free memory and is ignored.
         let min = unified.chain(legacy).min_by_key(|group| group.free);
         Some(match min {
@@ -98,9 +104,9 @@ impl Kernel {
     /// Returns the cumulative memory stall time of the host plus that of the process's cgroup. Zero
     /// if the kernel does not track it.
     pub fn waited(&self) -> Duration {
-        let own = self.unified_groups().next();
-        let own = own.map(|group| group.join("memory.pressure"));
-        let files = [Some(self.root.join("proc/pressure/memory")), own];
+        let cgroup = self.unified_groups().next();
+        let cgroup = cgroup.map(|group| group.join("memory.pressure"));
+        let files = [Some(self.root.join("proc/pressure/memory")), cgroup];
         let texts = files.into_iter().flatten().filter_map(|file| text(&file));
         texts.filter_map(|text| total_wait(&text)).sum()
     }
@@ -120,7 +126,7 @@ impl Kernel {
     }
 
     /// Returns the cumulative steal time of each CPU.
-    pub fn stolen(&self) -> Vec<Duration> {
+    pub fn steal_times(&self) -> Vec<Duration> {
         let stat = text(&self.root.join("proc/stat")).unwrap_or_default();
         let cpus = stat.lines().skip(1).take_while(|it| it.starts_with("cpu"));
         // The eighth value, in hundredths of a second: see proc_stat(5).
@@ -130,7 +136,7 @@ impl Kernel {
             .collect()
     }
 
-    fn machine(&self) -> Option<AvailableMemory> {
+    fn host_memory(&self) -> Option<AvailableMemory> {
         let info = text(&self.root.join("proc/meminfo"))?;
         let bytes = |name: &str| {
             let line = info.lines().find_map(|line| line.strip_prefix(name))?;
@@ -168,13 +174,13 @@ impl Kernel {
     }
 
     /// Returns the path of the process's cgroup in the hierarchy whose controllers match
-    /// `is_wanted`.
-    fn own_group(&self, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
+    /// `matches`.
+    fn own_group(&self, matches: impl Fn(&str) -> bool) -> Option<String> {
         let groups = text(&self.root.join("proc/self/cgroup"))?;
         groups.lines().find_map(|line| {
             let mut fields = line.splitn(3, ':').skip(1);
             let (controllers, path) = (fields.next()?, fields.next()?);
-            is_wanted(controllers).then(|| path.to_owned())
+            matches(controllers).then(|| path.to_owned())
         })
     }
 }
@@ -183,25 +189,28 @@ impl Kernel {
 /// point may be the cgroup itself, and `path` may not exist under it.
 fn with_ancestors(mount: &Path, path: Option<&str>) -> Vec<PathBuf> {
     let path = path.unwrap_or_default().trim_start_matches('/');
-    let own = match path.split('/').any(|part| part == "..") {
+    let cgroup = match path.split('/').any(|part| part == "..") {
         true => mount.to_owned(),
         false => mount.join(path),
     };
-    let all = own.ancestors().take_while(|group| group.starts_with(mount));
-    all.filter(|group| group.is_dir())
+    let ancestors = cgroup
+        .ancestors()
+        .take_while(|group| group.starts_with(mount));
+    ancestors
+        .filter(|group| group.is_dir())
         .map(Path::to_owned)
         .collect()
 }
 
 /// Returns the CPU quota of a v2 cgroup in millicores, if it has one.
-fn quota_of_unified(group: &Path) -> Option<u64> {
+fn unified_cpu_quota(group: &Path) -> Option<u64> {
     let text = text(&group.join("cpu.max"))?;
     let (quota, period) = text.trim().split_once(' ')?;
     millicores(quota.parse().ok()?, period.parse().ok()?)
 }
 
 /// Returns the CPU quota of a v1 cgroup in millicores. A quota of -1 means no limit.
-fn quota_of_legacy(group: &Path) -> Option<u64> {
+fn legacy_cpu_quota(group: &Path) -> Option<u64> {
     let quota = number(&group.join("cpu.cfs_quota_us"))?;
     millicores(quota, number(&group.join("cpu.cfs_period_us"))?)
 }
@@ -211,37 +220,45 @@ fn millicores(quota: u64, period: u64) -> Option<u64> {
 }
 
 /// Returns the memory limit of a v2 cgroup, if it has one.
-fn limit_of_unified(group: &Path) -> Option<u64> {
+fn unified_memory_limit(group: &Path) -> Option<u64> {
     // Processes are throttled above `memory.high` and killed above `memory.max`.
     let limits = ["memory.high", "memory.max"].map(|name| number(&group.join(name)));
     limits.into_iter().flatten().min()
 }
 
 /// Returns the memory limit of a v1 cgroup. A huge value means no limit.
-fn limit_of_legacy(group: &Path) -> Option<u64> {
+fn legacy_memory_limit(group: &Path) -> Option<u64> {
     const UNLIMITED: u64 = 1 << 60;
     // The hierarchical limit includes ancestor cgroups, which a container cannot see.
-    let own = number(&group.join("memory.limit_in_bytes"));
-    let limits = [own, statistic(group, "hierarchical_memory_limit")];
+    let own_limit = number(&group.join("memory.limit_in_bytes"));
+    let limits = [own_limit, statistic(group, "hierarchical_memory_limit")];
     let lowest = limits.into_iter().flatten().min();
     lowest.filter(|limit| *limit < UNLIMITED)
 }
 
 /// Returns the available memory of a v2 cgroup, if it has a limit.
-fn room_of_unified(group: &Path) -> Option<AvailableMemory> {
-    let limit = limit_of_unified(group)?;
+fn unified_available_memory(group: &Path) -> Option<AvailableMemory> {
+    let limit = unified_memory_limit(group)?;
     let used = number(&group.join("memory.current"))?;
-    Some(below(limit, used, cached(group, "inactive_file")))
+    Some(available_under_limit(
+        limit,
+        used,
+        cached(group, "inactive_file"),
+    ))
 }
 
 /// Returns the available memory of a v1 cgroup, if it has a limit.
-fn room_of_legacy(group: &Path) -> Option<AvailableMemory> {
-    let limit = limit_of_legacy(group)?;
+fn legacy_available_memory(group: &Path) -> Option<AvailableMemory> {
+    let limit = legacy_memory_limit(group)?;
     let used = number(&group.join("memory.usage_in_bytes"))?;
-    Some(below(limit, used, cached(group, "total_inactive_file")))
+    Some(available_under_limit(
+        limit,
+        used,
+        cached(group, "total_inactive_file"),
+    ))
 }
 
-fn below(limit: u64, used: u64, cached: u64) -> AvailableMemory {
+fn available_under_limit(limit: u64, used: u64, cached: u64) -> AvailableMemory {
     AvailableMemory {
         free: limit.saturating_sub(used.saturating_sub(cached)),
         total: limit,
@@ -256,15 +273,15 @@ fn cached(group: &Path, name: &str) -> u64 {
 
 fn statistic(group: &Path, name: &str) -> Option<u64> {
     text(&group.join("memory.stat"))?.lines().find_map(|line| {
-        let (found, bytes) = line.split_once(' ')?;
-        (found == name).then(|| bytes.trim().parse().ok())?
+        let (key, bytes) = line.split_once(' ')?;
+        (key == name).then(|| bytes.trim().parse().ok())?
     })
 }
 
-/// Parses the `total=` field of the `some` line.
+/// Parses the `total=` field of the `some_line` line.
 fn total_wait(pressure: &str) -> Option<Duration> {
-    let some = pressure.lines().find(|line| line.starts_with("some "))?;
-    let total = some
+    let some_line = pressure.lines().find(|line| line.starts_with("some "))?;
+    let total = some_line
         .split(' ')
         .find_map(|field| field.strip_prefix("total="))?;
     total.trim().parse().ok().map(Duration::from_micros)
@@ -298,7 +315,7 @@ mod tests {
         (root, kernel)
     }
 
-    fn room(free: u64, total: u64, limiter: Limiter) -> Option<AvailableMemory> {
+    fn available(free: u64, total: u64, limiter: Limiter) -> Option<AvailableMemory> {
         Some(AvailableMemory {
             free,
             total,
@@ -308,16 +325,19 @@ mod tests {
 
     #[test]
     fn host_limits_apply_without_cgroups() {
-        let whole = room(6 * GIB, 8 * GIB, Limiter::Machine);
+        let host_memory = available(6 * GIB, 8 * GIB, Limiter::Machine);
         let (_root, kernel) = machine(&[]);
-        assert_eq!((kernel.room(), kernel.waited()), (whole, Duration::ZERO));
+        assert_eq!(
+            (kernel.room(), kernel.waited()),
+            (host_memory, Duration::ZERO)
+        );
         let (_root, kernel) = machine(&[
             ("proc/self/cgroup", "nonsense\n0::/a\n"),
             ("sys/fs/cgroup/cgroup.controllers", "memory"),
             ("sys/fs/cgroup/a/memory.max", "max\n"),
             ("sys/fs/cgroup/a/memory.current", "5\n"),
         ]);
-        assert_eq!(kernel.room(), whole);
+        assert_eq!(kernel.room(), host_memory);
     }
 
     #[test]
@@ -341,12 +361,12 @@ mod tests {
             ("proc/pressure/memory", "some avg10=0.00 total=500\n"),
         ];
         let (root, kernel) = machine(&files);
-        assert_eq!(kernel.room(), room(2 * GIB, 4 * GIB, Limiter::Group));
+        assert_eq!(kernel.room(), available(2 * GIB, 4 * GIB, Limiter::Group));
         assert_eq!(kernel.waited(), Duration::from_millis(2));
         // The limit is lowered at run time.
         let limit = root.path().join("sys/fs/cgroup/a/b/memory.max");
         fs::write(limit, "1073741824").unwrap();
-        assert_eq!(kernel.room(), room(GIB, GIB, Limiter::Group));
+        assert_eq!(kernel.room(), available(GIB, GIB, Limiter::Group));
     }
 
     #[test]
@@ -363,7 +383,10 @@ mod tests {
                 "inactive_file 1\ntotal_inactive_file 536870912\n",
             ),
         ]);
-        assert_eq!(kernel.room(), room(GIB * 3 / 2, 2 * GIB, Limiter::Group));
+        assert_eq!(
+            kernel.room(),
+            available(GIB * 3 / 2, 2 * GIB, Limiter::Group)
+        );
         let (_root, kernel) = machine(&[
             ("proc/self/cgroup", "4:memory:/\n"),
             (
@@ -372,7 +395,7 @@ mod tests {
             ),
             ("sys/fs/cgroup/memory/memory.usage_in_bytes", "1073741824\n"),
         ]);
-        assert_eq!(kernel.room(), room(6 * GIB, 8 * GIB, Limiter::Machine));
+        assert_eq!(kernel.room(), available(6 * GIB, 8 * GIB, Limiter::Machine));
     }
 
     #[test]
@@ -414,7 +437,7 @@ mod tests {
         assert!(
             Kernel::new(Path::new("/"))
                 .room()
-                .is_some_and(|room| room.free <= room.total)
+                .is_some_and(|memory| memory.free <= memory.total)
         );
     }
 }

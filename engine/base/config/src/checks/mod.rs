@@ -35,7 +35,7 @@ const CONNECTIONS_PART: u64 = 4;
 
 /// Recommended socket buffer size (4 MiB). At 1 GB/s, smaller buffers drop datagrams when a core is
 /// busy for a few milliseconds.
-const WANTED_SOCKET_BUFFER: u64 = 4 << 20;
+const RECOMMENDED_SOCKET_BUFFER: u64 = 4 << 20;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,8 +116,8 @@ fn cores(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     if shards > host.cores {
         let of_one = [
             config.shard_memory_bytes,
-            config.shard_cache_bytes.at_least(),
-            config.shard_tail_bytes.at_least(),
+            config.shard_cache_bytes.min_bytes(),
+            config.shard_tail_bytes.min_bytes(),
         ];
         let of_one: u64 = of_one.iter().map(|bytes| bytes.0).sum();
         findings.push(warning(
@@ -133,7 +133,7 @@ fn cores(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
 }
 
 fn free_memory(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
-    if !host.knows_free_memory && config.reader_memory_bytes != MemorySize::Bytes(ByteSize(0)) {
+    if !host.reports_free_memory && config.reader_memory_bytes != MemorySize::Bytes(ByteSize(0)) {
         findings.push(warning(
             "the free memory is unknown, because /proc/meminfo cannot be read: the read caches cannot grow, and the budgets are not fitted to the machine",
             "remove ProcSubset=pid from the systemd unit, or set reader.memory.bytes = 0",
@@ -149,7 +149,7 @@ fn fixed_files(config: &Config) -> u64 {
 
 /// Returns the number of file descriptors that `shards` shards need to keep the configured number
 /// of segments open.
-pub(crate) fn wanted_open_files(config: &Config, shards: u64) -> u64 {
+pub(crate) fn required_open_files(config: &Config, shards: u64) -> u64 {
     (fixed_files(config) + u64::from(config.shard_open_files.get())) * shards
 }
 
@@ -157,7 +157,7 @@ fn open_files(host: &HostInfo, config: &Config, findings: &mut Vec<Finding>) {
     let limit = host.open_files.soft;
     let shards = u64::from(config.cores.shards(host.cores).get());
     let min = (fixed_files(config) + MIN_SEGMENT_FILES) * shards;
-    let desired = wanted_open_files(config, shards);
+    let desired = required_open_files(config, shards);
     let fix = format!("ulimit -n {desired} (in a systemd unit: LimitNOFILE={desired})");
     if limit < min {
         let problem =
@@ -200,36 +200,36 @@ pub fn kafka_connections(config: &Config, shards: u64, desired: usize) -> usize 
 
 fn connections(config: &Config, shards: u64, limit: u64, desired: usize) -> usize {
     let segments = u64::from(segment_files(config, shards, limit));
-    let left = (limit / shards).saturating_sub(fixed_files(config) + segments);
-    desired.min(usize::try_from(left).unwrap_or(usize::MAX))
+    let available = (limit / shards).saturating_sub(fixed_files(config) + segments);
+    desired.min(usize::try_from(available).unwrap_or(usize::MAX))
 }
 
 fn segment_files(config: &Config, shards: u64, limit: u64) -> u32 {
-    let left = (limit / shards).saturating_sub(fixed_files(config));
+    let available = (limit / shards).saturating_sub(fixed_files(config));
     // Scarce descriptors are shared with Kafka connections.
     let of_connections = match config.kafka.0 {
-        Some(_) => left / CONNECTIONS_PART,
+        Some(_) => available / CONNECTIONS_PART,
         None => 0,
     };
     // Allow at least one file even with a tiny limit, which `evaluate` has already rejected.
-    let share = (left - of_connections).max(1);
+    let share = (available - of_connections).max(1);
     u32::try_from(share).map_or(config.shard_open_files.get(), |share| {
         share.min(config.shard_open_files.get())
     })
 }
 
-fn fix_listener(reason: &str, address: SocketAddr, show: &str, listener: &str) -> String {
-    let is = |errno: i32| reason.contains(&format!("(os error {errno})"));
-    if is(libc::EADDRNOTAVAIL) {
+fn fix_listener(reason: &str, address: SocketAddr, ss_flags: &str, listener: &str) -> String {
+    let is_errno = |errno: i32| reason.contains(&format!("(os error {errno})"));
+    if is_errno(libc::EADDRNOTAVAIL) {
         format!("choose an address of this machine (ip -brief address) for --{listener}")
-    } else if is(libc::EACCES) {
+    } else if is_errno(libc::EACCES) {
         format!(
             "a port from 1024 up for --{listener}, or: sudo setcap cap_net_bind_service=+ep $(command -v millrace)"
         )
     } else {
         let port = address.port();
         format!(
-            "find the process that uses the port: ss {show} 'sport = :{port}'; or another --{listener} (port 0 picks a free one)"
+            "find the process that uses the port: ss {ss_flags} 'sport = :{port}'; or another --{listener} (port 0 picks a free one)"
         )
     }
 }
@@ -242,20 +242,20 @@ fn ports(host: &HostInfo, findings: &mut Vec<Finding>) {
     } in &host.ports
     {
         let protocol = if *listener == "quic" { "udp" } else { "tcp" };
-        let show = if *listener == "quic" {
+        let ss_flags = if *listener == "quic" {
             "-lunp"
         } else {
             "-ltnp"
         };
         findings.push(error(
             format!("cannot listen on {address}/{protocol} for {listener}: {reason}"),
-            fix_listener(reason, *address, show, listener),
+            fix_listener(reason, *address, ss_flags, listener),
         ));
     }
 }
 
 fn socket_buffers(host: &HostInfo, findings: &mut Vec<Finding>) {
-    let small = |limit: Option<u64>| limit.filter(|limit| *limit < WANTED_SOCKET_BUFFER);
+    let small = |limit: Option<u64>| limit.filter(|limit| *limit < RECOMMENDED_SOCKET_BUFFER);
     for (name, limit) in [
         ("net.core.rmem_max", host.rmem_max),
         ("net.core.wmem_max", host.wmem_max),
@@ -263,7 +263,7 @@ fn socket_buffers(host: &HostInfo, findings: &mut Vec<Finding>) {
         if let Some(limit) = small(limit) {
             findings.push(warning(
                 format!("UDP socket buffers are limited to {limit} bytes ({name}); bursts will be lost and sent again"),
-                format!("sudo sysctl -w {name}={WANTED_SOCKET_BUFFER}"),
+                format!("sudo sysctl -w {name}={RECOMMENDED_SOCKET_BUFFER}"),
             ));
         }
     }
@@ -291,22 +291,22 @@ mod tests {
             state_directory: None,
             unwritable: None,
             inaccessible_file: None,
-            held: None,
+            lock_holder: None,
             is_of_kafka: false,
             direct_io: DirectIo::Works,
             free_bytes: Some(1 << 40),
-            knows_free_memory: true,
+            reports_free_memory: true,
             ports: Vec::new(),
             rmem_max: Some(16 << 20),
             wmem_max: None,
         }
     }
 
-    pub(super) fn found(change: impl FnOnce(&mut HostInfo)) -> Vec<(Severity, String)> {
-        found_with(Layers::default(), change)
+    pub(super) fn findings_for(change: impl FnOnce(&mut HostInfo)) -> Vec<(Severity, String)> {
+        findings_with(Layers::default(), change)
     }
 
-    pub(super) fn found_with(
+    pub(super) fn findings_with(
         layers: Layers,
         change: impl FnOnce(&mut HostInfo),
     ) -> Vec<(Severity, String)> {
@@ -321,10 +321,10 @@ mod tests {
 
     #[track_caller]
     pub(super) fn assert_one(findings: &[(Severity, String)], severity: Severity, parts: &[&str]) {
-        let [(found, text)] = findings else {
+        let [(actual, text)] = findings else {
             panic!("one finding, not {findings:?}")
         };
-        assert_eq!(*found, severity, "{text}");
+        assert_eq!(*actual, severity, "{text}");
         for part in parts {
             assert!(text.contains(part), "`{part}` in {text}");
         }
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_healthy_host_has_no_findings() {
-        assert_eq!(found(|_| {}), []);
+        assert_eq!(findings_for(|_| {}), []);
     }
 
     #[test]
@@ -343,7 +343,8 @@ mod tests {
         let rejected = |name: &str| {
             let names = |rule: &serde_json::Value| rule["names"].as_array().unwrap().clone();
             rules.iter().any(|rule| {
-                rule["action"] == "SCMP_ACT_ERRNO" && names(rule).iter().any(|known| known == name)
+                rule["action"] == "SCMP_ACT_ERRNO"
+                    && names(rule).iter().any(|syscall| syscall == name)
             })
         };
         for name in ["io_uring_setup", "io_uring_enter", "io_uring_register"] {
@@ -364,23 +365,27 @@ mod tests {
 
     #[test]
     fn low_limits_name_the_command() {
-        let few = found(|host| host.open_files.soft = 100);
-        assert_one(&few, Severity::Error, &["100 files", "ulimit -n 8448"]);
+        let low_limit = findings_for(|host| host.open_files.soft = 100);
+        assert_one(
+            &low_limit,
+            Severity::Error,
+            &["100 files", "ulimit -n 8448"],
+        );
         let config = Layers::default().build().unwrap().config;
         for limit in [10, 100, 500, 1_024, 4_096, 1 << 20] {
             let files = u64::from(segment_files(&config, 2, limit));
             let connections = connections(&config, 2, limit, 5_000) as u64;
-            let all = FILES_PER_SHARD + files + connections;
-            assert!(all <= (limit / 2).max(FILES_PER_SHARD + 1), "{limit}");
+            let total = FILES_PER_SHARD + files + connections;
+            assert!(total <= (limit / 2).max(FILES_PER_SHARD + 1), "{limit}");
             assert!(connections <= 5_000);
         }
-        let some = found(|host| host.open_files.soft = 1024);
-        assert_one(&some, Severity::Warning, &["shard.open.files"]);
+        let medium_limit = findings_for(|host| host.open_files.soft = 1024);
+        assert_one(&medium_limit, Severity::Warning, &["shard.open.files"]);
     }
 
     #[test]
     fn a_port_in_use_names_the_listener_and_how_to_find_its_owner() {
-        let findings = found(|host| {
+        let findings = findings_for(|host| {
             let address = "127.0.0.1:9645".parse().unwrap();
             let reason = "Address already in use".to_owned();
             host.ports.push(PortInUse {
@@ -395,40 +400,40 @@ mod tests {
 
     #[test]
     fn small_socket_buffers_and_too_many_shards_are_warnings() {
-        let small = found(|host| host.rmem_max = Some(212_992));
+        let small = findings_for(|host| host.rmem_max = Some(212_992));
         assert_one(
             &small,
             Severity::Warning,
             &["sysctl -w net.core.rmem_max=4194304"],
         );
-        let many = Layers::default().flag("cores", "8").unwrap();
+        let many_cores = Layers::default().flag("cores", "8").unwrap();
         assert_one(
-            &found_with(many, |_| {}),
+            &findings_with(many_cores, |_| {}),
             Severity::Warning,
             &["8 shards share 4 cores"],
         );
     }
 
     #[test]
-    fn unknown_free_memory_is_a_warning_unless_none_is_wanted() {
-        let hide = |host: &mut HostInfo| host.knows_free_memory = false;
+    fn unknown_free_memory_is_a_warning_unless_reader_memory_is_zero() {
+        let hide = |host: &mut HostInfo| host.reports_free_memory = false;
         assert_one(
-            &found(hide),
+            &findings_for(hide),
             Severity::Warning,
             &["/proc/meminfo", "ProcSubset"],
         );
-        let without = Layers::default().flag("reader.memory.bytes", "0").unwrap();
-        assert_eq!(found_with(without, hide), []);
+        let no_reader_memory = Layers::default().flag("reader.memory.bytes", "0").unwrap();
+        assert_eq!(findings_with(no_reader_memory, hide), []);
     }
 
     #[test]
     fn the_port_of_every_named_listener_is_checked() {
-        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (taken, dir) = (taken.local_addr().unwrap(), tempfile::tempdir().unwrap());
+        let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (occupied, dir) = (occupied.local_addr().unwrap(), tempfile::tempdir().unwrap());
         let config = Layers::default()
             .flag(
                 "listeners",
-                &format!("PLAINTEXT://127.0.0.1:0,SSL://{taken}"),
+                &format!("PLAINTEXT://127.0.0.1:0,SSL://{occupied}"),
             )
             .and_then(|layers| layers.flag("quic", "127.0.0.1:0"))
             .and_then(|layers| layers.flag("http", "none"))
@@ -436,15 +441,15 @@ mod tests {
             .unwrap();
         let ports = HostInfo::gather(&config.build().unwrap().config).ports;
         let ports: Vec<_> = ports.iter().map(|it| (it.listener, it.address)).collect();
-        assert_eq!(ports, [("listeners", taken)]);
+        assert_eq!(ports, [("listeners", occupied)]);
     }
 
     #[test]
     fn errors_come_before_warnings() {
-        let findings = found(|host| {
+        let findings = findings_for(|host| {
             host.rmem_max = Some(1);
             host.free_bytes = Some(1);
-            host.held = Some("in use".to_owned());
+            host.lock_holder = Some("in use".to_owned());
         });
         let severities: Vec<_> = findings.iter().map(|(severity, _)| *severity).collect();
         assert_eq!(
@@ -455,10 +460,10 @@ mod tests {
 
     #[test]
     fn a_port_in_use_is_detected() {
-        let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let occupied = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let dir = tempfile::tempdir().unwrap();
         let config = Layers::default()
-            .flag("quic", &taken.local_addr().unwrap().to_string())
+            .flag("quic", &occupied.local_addr().unwrap().to_string())
             .and_then(|layers| layers.flag("kafka", "none"))
             .and_then(|layers| layers.flag("http", "127.0.0.1:0"))
             .and_then(|layers| layers.flag("data.dir", dir.path().to_str().unwrap()))

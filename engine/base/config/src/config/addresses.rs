@@ -42,30 +42,30 @@ impl Setting for Listener {
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, Expected> {
-    const LEGAL: &str = "an address and a port, for example 0.0.0.0:{port}, [::1]:{port}, localhost:{port} or :{port}";
-    let but = |reason: String| -> Expected { format!("{LEGAL}; {reason}").into() };
-    let text = without_scheme(text).map_err(but)?;
+    const EXPECTED: &str = "an address and a port, for example 0.0.0.0:{port}, [::1]:{port}, localhost:{port} or :{port}";
+    let invalid = |reason: String| -> Expected { format!("{EXPECTED}; {reason}").into() };
+    let text = without_scheme(text).map_err(invalid)?;
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
     if text.contains(',') {
-        return Err(but("only one address can be listened on".to_owned()));
+        return Err(invalid("only one address can be listened on".to_owned()));
     }
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (host, port) = match text.rsplit_once(':') {
         None if is_number => ("", text),
-        None if text.is_empty() => return Err(LEGAL.into()),
-        None => return Err(but(format!("`{text}` has no port"))),
+        None if text.is_empty() => return Err(EXPECTED.into()),
+        None => return Err(invalid(format!("`{text}` has no port"))),
         Some(_) if text.parse::<Ipv6Addr>().is_ok() => {
             let reason = format!("an IPv6 address must be in brackets: [{text}]:{{port}}");
-            return Err(but(reason));
+            return Err(invalid(reason));
         }
         Some(parts) => parts,
     };
-    let port = port_number(port).map_err(but)?;
+    let port = port_number(port).map_err(invalid)?;
     match host {
         "" | "*" => Ok((Ipv4Addr::UNSPECIFIED, port).into()),
-        _ => look_up(host, port).map_err(but),
+        _ => resolve(host, port).map_err(invalid),
     }
 }
 
@@ -94,15 +94,15 @@ fn port_number(text: &str) -> Result<u16, String> {
     })
 }
 
-fn look_up(host: &str, port: u16) -> Result<SocketAddr, String> {
-    let found = (host, port).to_socket_addrs();
+fn resolve(host: &str, port: u16) -> Result<SocketAddr, String> {
+    let resolved = (host, port).to_socket_addrs();
     let unknown = |reason: String| format!("cannot resolve the host `{host}`{reason}");
-    let addresses: Vec<SocketAddr> = found
+    let addresses: Vec<SocketAddr> = resolved
         .map_err(|error| unknown(format!(" ({error})")))?
         .collect();
     let of_ipv4 = addresses.iter().find(|address| address.is_ipv4());
-    let found = of_ipv4.or(addresses.first()).copied();
-    found.ok_or_else(|| unknown(String::new()))
+    let resolved = of_ipv4.or(addresses.first()).copied();
+    resolved.ok_or_else(|| unknown(String::new()))
 }
 
 /// A host name or address with a port, or `none`.
@@ -111,14 +111,14 @@ pub struct Advertised(pub Option<(String, u16)>);
 
 impl Setting for Advertised {
     fn parse(text: &str) -> Result<Self, Expected> {
-        const LEGAL: &str = "a host and a port that clients can reach, for example broker-1.example.com:{port}, or none";
+        const EXPECTED: &str = "a host and a port that clients can reach, for example broker-1.example.com:{port}, or none";
         if is_none(text) {
             return Ok(Self(None));
         }
-        let address = without_scheme(text).map_err(|reason| format!("{LEGAL}; {reason}"))?;
+        let address = without_scheme(text).map_err(|reason| format!("{EXPECTED}; {reason}"))?;
         host_and_port(address)
-            .map(|named| Self(Some(named)))
-            .ok_or(LEGAL.into())
+            .map(|endpoint| Self(Some(endpoint)))
+            .ok_or(EXPECTED.into())
     }
 
     fn text(&self) -> String {
@@ -222,18 +222,18 @@ mod tests {
 
     #[test]
     fn a_host_and_port_is_a_name_or_an_address() {
-        let named = |host: &str, port| Ok(Advertised(Some((host.to_owned(), port))));
+        let advertised = |host: &str, port| Ok(Advertised(Some((host.to_owned(), port))));
         assert_eq!(Advertised::parse("none"), Ok(Advertised(None)));
         assert_eq!(
             Advertised::parse("kafka.local:9092"),
-            named("kafka.local", 9092)
+            advertised("kafka.local", 9092)
         );
-        assert_eq!(Advertised::parse("10.0.0.1:1"), named("10.0.0.1", 1));
+        assert_eq!(Advertised::parse("10.0.0.1:1"), advertised("10.0.0.1", 1));
         assert_eq!(
             Advertised::parse("PLAINTEXT://localhost:9092"),
-            named("localhost", 9092)
+            advertised("localhost", 9092)
         );
-        assert_eq!(Advertised::parse("[::1]:9092"), named("::1", 9092));
+        assert_eq!(Advertised::parse("[::1]:9092"), advertised("::1", 9092));
         for text in ["none", "kafka.local:9092", "[::1]:9092"] {
             assert_eq!(Advertised::parse(text).unwrap().text(), text);
         }

@@ -27,7 +27,7 @@ const SHARD: u64 = 12 * MIB;
 
 /// Additional memory for a shard's connections to other brokers, which have fixed flow control
 /// windows.
-const PEERS: u64 = 12 * MIB;
+const PEER_MEMORY_BYTES: u64 = 12 * MIB;
 
 /// The smallest unit: a quarter of it must hold a batch of the default maximum size.
 const MIN_UNIT: u64 = 4 * MIB;
@@ -214,8 +214,8 @@ impl<'a> Plan<'a> {
         let keys = shards.saturating_mul(unit / 4);
         lower(key, &mut config.log_cleaner_buffer, keys);
         for size in [&mut config.shard_tail_bytes, &mut config.shard_cache_bytes] {
-            if size.is_auto() && unit / 4 < size.at_least().0 {
-                *size = MemorySize::AutoFrom(ByteSize(unit / 4));
+            if size.is_auto() && unit / 4 < size.min_bytes().0 {
+                *size = MemorySize::AutoWithMinimum(ByteSize(unit / 4));
             }
         }
         config.budgets.responses = Some(ByteSize(unit / 2));
@@ -244,12 +244,12 @@ impl<'a> Plan<'a> {
             // One request at a time is read even if the budget is exhausted.
             config.socket_request_max_bytes.0,
             // Data that the shard receives as a follower.
-            u64::from(is_member) * memory.saturating_add(PEERS),
+            u64::from(is_member) * memory.saturating_add(PEER_MEMORY_BYTES),
             2 * JOURNAL.min(memory / 4),
             // Producer state.
             memory / 4,
-            config.shard_tail_bytes.at_least().0,
-            config.shard_cache_bytes.at_least().0,
+            config.shard_tail_bytes.min_bytes().0,
+            config.shard_cache_bytes.min_bytes().0,
             bytes(config.budgets.responses),
             2 * bytes(config.budgets.buffers),
         ];
@@ -278,7 +278,7 @@ impl MemoryLimit {
 
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let whose = match self.limit {
+        let limit_source = match self.limit {
             MemoryLimit::Machine(_) => "the machine has",
             MemoryLimit::Group(_) => "the memory limit of its control group is",
         };
@@ -286,7 +286,7 @@ impl fmt::Display for Shortfall {
         let (shards, plural) = (self.shards, if self.shards.get() > 1 { "s" } else { "" });
         write!(
             f,
-            "with {shards} shard{plural} the broker needs {needed} MiB of memory under load, but {whose} {limit} MiB"
+            "with {shards} shard{plural} the broker needs {needed} MiB of memory under load, but {limit_source} {limit} MiB"
         )
     }
 }
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_cpu_quota_sets_the_shards_and_unpins_them() {
-        let with = |flags: &[(&str, &str)], millicores| {
+        let with_quota = |flags: &[(&str, &str)], millicores| {
             let resources = Resources {
                 millicores: Some(millicores),
                 ..container(64, 128 << 10)
@@ -331,11 +331,11 @@ mod tests {
             let config = fitted(flags, resources).unwrap();
             (config.cores.shards(64).get(), config.shard_pinned)
         };
-        assert_eq!(with(&[], 250), (1, false));
-        assert_eq!(with(&[], 2500), (2, false));
-        assert_eq!(with(&[], 64_000), (64, true));
-        assert_eq!(with(&[("cores", "8")], 2000), (8, false));
-        assert_eq!(with(&[("shard.pinned", "true")], 2000), (2, true));
+        assert_eq!(with_quota(&[], 250), (1, false));
+        assert_eq!(with_quota(&[], 2500), (2, false));
+        assert_eq!(with_quota(&[], 64_000), (64, true));
+        assert_eq!(with_quota(&[("cores", "8")], 2000), (8, false));
+        assert_eq!(with_quota(&[("shard.pinned", "true")], 2000), (2, true));
     }
 
     #[test]
@@ -343,7 +343,7 @@ mod tests {
         let config = fitted(&[], container(2, 256)).unwrap();
         assert_eq!(config.cores, Cores::All);
         assert_eq!(config.shard_memory_bytes.0, 11 * MIB);
-        assert_eq!(config.shard_tail_bytes.at_least().0, 11 * MIB / 4);
+        assert_eq!(config.shard_tail_bytes.min_bytes().0, 11 * MIB / 4);
         assert!(config.max_connections.get() > 1000);
         let config = fitted(&[], container(64, 1024)).unwrap();
         assert_eq!(config.cores.shards(64).get(), 11);
@@ -353,8 +353,8 @@ mod tests {
     fn explicit_settings_are_kept_and_other_budgets_shrink() {
         let config = fitted(&[("shard.memory.bytes", "32MiB")], container(1, 256)).unwrap();
         assert_eq!(config.shard_memory_bytes.0, 32 * MIB);
-        let alone = fitted(&[], container(1, 256)).unwrap();
-        assert!(config.max_connections < alone.max_connections);
+        let baseline = fitted(&[], container(1, 256)).unwrap();
+        assert!(config.max_connections < baseline.max_connections);
     }
 
     #[test]

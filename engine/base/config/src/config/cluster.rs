@@ -37,21 +37,21 @@ pub struct Voters(pub Vec<Voter>);
 
 impl Setting for Voters {
     fn parse(text: &str) -> Result<Self, Expected> {
-        const LEGAL: &str = "brokers and their QUIC addresses, each once, for example \
+        const EXPECTED: &str = "brokers and their QUIC addresses, each once, for example \
              1@broker-1:9644,2@broker-2:9644,3@broker-3:9644, or none";
         if is_none(text) {
             return Ok(Self(Vec::new()));
         }
         let mut voters: Vec<Voter> = Vec::new();
         for voter in text.split(',') {
-            let (broker, address) = voter.trim().split_once('@').ok_or(LEGAL)?;
-            let broker = broker.parse().map_err(|_| LEGAL)?;
-            let (host, port) = host_and_port(address).ok_or(LEGAL)?;
-            let again = |known: &Voter| {
-                known.broker == broker || (known.host == host && known.port == port)
+            let (broker, address) = voter.trim().split_once('@').ok_or(EXPECTED)?;
+            let broker = broker.parse().map_err(|_| EXPECTED)?;
+            let (host, port) = host_and_port(address).ok_or(EXPECTED)?;
+            let is_duplicate = |existing: &Voter| {
+                existing.broker == broker || (existing.host == host && existing.port == port)
             };
-            if voters.iter().any(again) || voters.len() == MAX_VOTERS {
-                return Err(LEGAL.into());
+            if voters.iter().any(is_duplicate) || voters.len() == MAX_VOTERS {
+                return Err(EXPECTED.into());
             }
             voters.push(Voter { broker, host, port });
         }
@@ -174,16 +174,16 @@ impl Config {
         if self.controller_quorum_voters.0.is_empty() {
             return None;
         }
-        const BUILT: &str =
+        const VALIDATED: &str =
             "the configuration was validated, so this is set together with the voters";
         Some(ClusterConfig {
-            id: self.cluster_id.expect(BUILT),
+            id: self.cluster_id.expect(VALIDATED),
             broker: BrokerId(self.node_id),
             voters: &self.controller_quorum_voters.0,
             files: (!self.derives_peer_keys).then(|| PeerFiles {
-                certificate: self.tls_certificate.0.as_deref().expect(BUILT),
-                key: self.tls_key.0.as_deref().expect(BUILT),
-                authority: self.tls_ca.0.as_deref().expect(BUILT),
+                certificate: self.tls_certificate.0.as_deref().expect(VALIDATED),
+                key: self.tls_key.0.as_deref().expect(VALIDATED),
+                authority: self.tls_ca.0.as_deref().expect(VALIDATED),
             }),
         })
     }
@@ -232,7 +232,7 @@ impl Config {
         if let Some(advertised) = &self.advertised_quic.0 {
             return advertised.clone();
         }
-        if let Some(voter) = self.own_vote() {
+        if let Some(voter) = self.local_voter() {
             return (voter.host.clone(), voter.port);
         }
         let host = match bound.ip() {
@@ -243,7 +243,7 @@ impl Config {
         (host.to_string(), bound.port())
     }
 
-    fn own_vote(&self) -> Option<&Voter> {
+    fn local_voter(&self) -> Option<&Voter> {
         let mut voters = self.controller_quorum_voters.0.iter();
         voters.find(|voter| voter.broker == BrokerId(self.node_id))
     }
@@ -291,14 +291,14 @@ impl Config {
         is_of_kafka: bool,
     ) -> Option<String> {
         match self.controller_quorum_voters.0.is_empty() {
-            true => self.lone_conflict(is_of_kafka),
+            true => self.standalone_conflict(is_of_kafka),
             false => self.member_conflict(node_id_is_set),
         }
     }
 
     /// Rejects cluster settings without voters, so that an incomplete cluster configuration does
     /// not start a standalone broker.
-    fn lone_conflict(&self, is_of_kafka: bool) -> Option<String> {
+    fn standalone_conflict(&self, is_of_kafka: bool) -> Option<String> {
         let set = [
             ("cluster.id", self.cluster_id.is_some() && !is_of_kafka),
             ("tls.ca.file", self.tls_ca.0.is_some()),
@@ -332,7 +332,7 @@ impl Config {
         }
         if self.quic.ip().is_unspecified()
             && self.advertised_quic.0.is_none()
-            && self.own_vote().is_none()
+            && self.local_voter().is_none()
         {
             return Some(format!(
                 "broker {} is not among controller.quorum.voters and listens on {}, so advertised.quic must give the address at which other brokers reach it",
@@ -361,7 +361,7 @@ mod tests {
         Ok(built.config)
     }
 
-    fn member<'a>(more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    fn member<'a>(extra: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
         let mut flags = vec![
             ("controller.quorum.voters", VOTERS),
             ("node.id", "2"),
@@ -370,7 +370,7 @@ mod tests {
             ("tls.key.file", "key.pem"),
             ("tls.ca.file", "ca.pem"),
         ];
-        flags.extend(more);
+        flags.extend(extra);
         flags
     }
 
@@ -428,9 +428,9 @@ mod tests {
             (ID.parse().unwrap(), BrokerId(2))
         );
         assert_eq!(cluster.files.unwrap().authority.to_str(), Some("ca.pem"));
-        let whole = member(&[]);
-        for at in 1..whole.len() {
-            let mut flags = whole.clone();
+        let complete = member(&[]);
+        for at in 1..complete.len() {
+            let mut flags = complete.clone();
             let (key, _) = flags.remove(at);
             let error = configured(&flags).unwrap_err();
             assert!(error.contains(key), "without {key}: {error}");

@@ -40,8 +40,8 @@ impl Cordons {
     }
 }
 
-fn is_same(one: &Path, other: &Path) -> bool {
-    absolute(one).is_ok_and(|one| absolute(other).is_ok_and(|other| one == other))
+fn is_same(path: &Path, other: &Path) -> bool {
+    absolute(path).is_ok_and(|path| absolute(other).is_ok_and(|other| path == other))
 }
 
 impl FromStr for Cordons {

@@ -64,24 +64,24 @@ fn list(elements: impl Iterator<Item = String>) -> String {
 
 /// Sets `data.dir` to the directory that holds the metadata.
 pub(super) fn resolve(layer: &mut Layer, report: &mut Report) {
-    let (one, several) = (
-        layer.winner("data.dir").clone(),
-        layer.winner("data.dirs").clone(),
+    let (data_dir, data_dirs) = (
+        layer.effective("data.dir").clone(),
+        layer.effective("data.dirs").clone(),
     );
-    let is_alias = one.name != "data.dir";
+    let is_alias = data_dir.name != "data.dir";
     // Like a single entry, a list in `log.dirs` replaces the `data.dir` of an image or a package.
-    let is_replaced = several.name != "data.dirs" && several.overrides(&one);
-    if let Some(first) = elements(&several.text).next() {
-        if is_alias && one.overrides(&several) {
-            layer.replace("data.dirs", one.with_text("none"));
+    let is_replaced = data_dirs.name != "data.dirs" && data_dirs.overrides(&data_dir);
+    if let Some(first) = elements(&data_dirs.text).next() {
+        if is_alias && data_dir.overrides(&data_dirs) {
+            layer.replace("data.dirs", data_dir.with_text("none"));
         } else if is_alias || is_replaced || layer.is_default("data.dir") {
-            layer.replace("data.dir", several.with_text(first));
+            layer.replace("data.dir", data_dirs.with_text(first));
         }
     }
     let Some(desired) = layer.kafka("metadata.log.dir").cloned() else {
         return;
     };
-    let current = layer.winner("data.dir").clone();
+    let current = layer.effective("data.dir").clone();
     let path = PathBuf::parse(current.text.trim());
     if path == PathBuf::parse(desired.text.trim()) {
         return;
@@ -93,7 +93,10 @@ pub(super) fn resolve(layer: &mut Layer, report: &mut Report) {
             current.text
         ));
     }
-    if elements(&layer.winner("data.dirs").text).next().is_none() {
+    if elements(&layer.effective("data.dirs").text)
+        .next()
+        .is_none()
+    {
         layer.replace("data.dirs", current);
     }
     layer.replace("data.dir", desired);

@@ -30,13 +30,13 @@ impl Setting {
     fn uses_key_help(&self) -> bool {
         // A topic setting can have the same name as the key that provides its default.
         let is_of_topics = !self.row.defaults_from.is_empty();
-        !is_of_topics && self.without_effect().is_none() && !help_of(self.row.name).is_empty()
+        !is_of_topics && self.no_effect_reason().is_none() && !help_of(self.row.name).is_empty()
     }
 }
 
 /// Returns the description of a configuration key.
 fn help_of(key: &str) -> &'static str {
-    let key = KEYS.iter().find(|known| known.name == key);
+    let key = KEYS.iter().find(|entry| entry.name == key);
     key.map_or("", |key| key.help.trim())
 }
 
@@ -51,7 +51,7 @@ mod tests {
             let Some((key, _)) = setting.row.alias_of else {
                 continue;
             };
-            let is_known = KEYS.iter().any(|known| known.name == key) || broker(key).is_some();
+            let is_known = KEYS.iter().any(|entry| entry.name == key) || broker(key).is_some();
             assert!(is_known, "{} is heeded as {key}", setting.row.name);
         }
     }

@@ -1,7 +1,7 @@
 //! A built configuration with the source of each value, and its text form.
 
 use super::keys::{Config, KEYS};
-use super::sourced::{HIDDEN, Layer, SourcedValue, shown};
+use super::sourced::{HIDDEN, Layer, SourcedValue, display_value};
 use crate::catalogue;
 
 /// A configuration, with the source of each value.
@@ -38,7 +38,7 @@ impl Effective {
                 continue;
             }
             let configured = others.get(key.name);
-            let configured = configured.unwrap_or_else(|| self.layer.winner(key.name));
+            let configured = configured.unwrap_or_else(|| self.layer.effective(key.name));
             let value = if has_login(&configured.text) {
                 HIDDEN
             } else {
@@ -65,7 +65,7 @@ impl Effective {
                 false => (*name).to_owned(),
             };
             let help = setting.documentation();
-            text += &paragraph(&help, &written, shown(name, configured), configured);
+            text += &paragraph(&help, &written, display_value(name, configured), configured);
         }
         for configured in &self.prefixed {
             let help = "A setting of one listener.";

@@ -66,7 +66,7 @@ pub enum ConfigError {
     },
     /// The setting cannot be obeyed.
     #[error("{name} ({source_of_value}): {why}")]
-    NotHere {
+    Unsupported {
         /// The Kafka name of the setting.
         name: String,
         /// The source of the value.
@@ -102,11 +102,11 @@ pub enum ConfigError {
     #[error("{0}")]
     Conflict(String),
     /// The configuration has more than one error.
-    #[error("the configuration has {} errors:{}", .0.len(), listed(.0))]
-    Several(Vec<ConfigError>),
+    #[error("the configuration has {} errors:{}", .0.len(), format_list(.0))]
+    Multiple(Vec<ConfigError>),
 }
 
-fn listed(errors: &[ConfigError]) -> String {
+fn format_list(errors: &[ConfigError]) -> String {
     let lines: Vec<String> = errors.iter().map(|it| format!("\n  - {it}")).collect();
     lines.concat()
 }

@@ -24,7 +24,7 @@ const MAX_LEN: u64 = 1 << 20;
 pub(super) struct Content {
     /// Names and values, in the order in which they are applied.
     pub(super) entries: Vec<(String, String)>,
-    pub(super) form: FileFormat,
+    pub(super) format: FileFormat,
 }
 
 /// The format of a configuration file.
@@ -45,10 +45,10 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let length = fs::metadata(path).map_err(unreadable)?.len();
     if length > MAX_LEN {
         let reason = format!("a configuration of {length} bytes is over 1 MiB");
-        return Err(syntax(path, reason));
+        return Err(syntax_error(path, reason));
     }
     let bytes = to_utf8(fs::read(path).map_err(unreadable)?);
-    String::from_utf8(bytes).or_else(|error| older_encoding(error.as_bytes(), path))
+    String::from_utf8(bytes).or_else(|error| decode_latin1(error.as_bytes(), path))
 }
 
 /// Reads a JAAS file or a file with a password.
@@ -56,33 +56,33 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
 /// # Errors
 /// A message that names the file and none of its content.
 pub(super) fn read_secret(path: &Path) -> Result<String, String> {
-    let (shown, mut bytes) = (path.display(), Vec::new());
+    let (display_path, mut bytes) = (path.display(), Vec::new());
     fs::File::open(path)
         .and_then(|file| file.take(MAX_LEN + 1).read_to_end(&mut bytes))
-        .map_err(|error| format!("cannot read {shown}: {error}"))?;
+        .map_err(|error| format!("cannot read {display_path}: {error}"))?;
     if bytes.len() as u64 > MAX_LEN {
-        return Err(format!("{shown} is over 1 MiB"));
+        return Err(format!("{display_path} is over 1 MiB"));
     }
     let text = String::from_utf8(to_utf8(bytes));
-    text.map(|text| with_line_feeds(&text))
-        .map_err(|_| format!("{shown} is not in UTF-8: save the file as UTF-8"))
+    text.map(|text| normalize_line_endings(&text))
+        .map_err(|_| format!("{display_path} is not in UTF-8: save the file as UTF-8"))
 }
 
 /// Converts CRLF and CR to LF. Java ends a line at each of them.
-pub(super) fn with_line_feeds(text: &str) -> String {
+pub(super) fn normalize_line_endings(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// Decodes a file that is not UTF-8 as Latin-1, as Java does for properties files. In other files
 /// the encoding is ambiguous, so such bytes are accepted only in comment lines.
-fn older_encoding(bytes: &[u8], path: &Path) -> Result<String, ConfigError> {
+fn decode_latin1(bytes: &[u8], path: &Path) -> Result<String, ConfigError> {
     let line_matters = |line: &&[u8]| {
         !line.trim_ascii_start().starts_with(b"#") && std::str::from_utf8(line).is_err()
     };
-    let found = bytes
+    let line_index = bytes
         .split(|byte| *byte == b'\n')
         .position(|line| line_matters(&line));
-    match found {
+    match line_index {
         Some(line) if !is_properties(path) => Err(ConfigError::Encoding {
             path: path.to_owned(),
             line: line + 1,
@@ -100,38 +100,38 @@ fn is_properties(path: &Path) -> bool {
 const FORM: &str = "a configuration has lines such as `log.retention.ms = 604800000`; `millrace config` prints one with all settings";
 
 /// Parses `text`, which was read from `path`.
-pub(super) fn content(text: &str, path: &Path) -> Result<Content, ConfigError> {
-    let text = &with_line_feeds(text);
+pub(super) fn parse_content(text: &str, path: &Path) -> Result<Content, ConfigError> {
+    let text = &normalize_line_endings(text);
     let of_kafka = || Content {
         entries: properties::parse(text),
-        form: FileFormat::Properties,
+        format: FileFormat::Properties,
     };
     if is_properties(path) {
         return Ok(of_kafka());
     }
     let parse = |text: &str| text.parse::<toml::Table>();
-    let mut form = FileFormat::Toml;
+    let mut format = FileFormat::Toml;
     let table = match parse(text) {
         Ok(table) => table,
         // Quoting would keep Java's escapes and cut a password at ` #`.
-        Err(_) if has_secrets_of_kafka(text) && is_written_for_kafka(text) => return Ok(of_kafka()),
+        Err(_) if has_kafka_secrets(text) && is_written_for_kafka(text) => return Ok(of_kafka()),
         Err(error) => match parse(&quoted(text)) {
             Ok(table) => {
                 if is_written_for_kafka(text) {
-                    form = FileFormat::Properties;
+                    format = FileFormat::Properties;
                 }
                 table
             }
             Err(_) if is_written_for_kafka(text) => return Ok(of_kafka()),
             Err(_) => {
                 let reason = format!("{}\n{FORM}", described(&error, text));
-                return Err(syntax(path, reason));
+                return Err(syntax_error(path, reason));
             }
         },
     };
     let mut entries = Vec::new();
-    flatten("", &table, &mut entries).map_err(|reason| syntax(path, reason))?;
-    Ok(Content { entries, form })
+    flatten("", &table, &mut entries).map_err(|reason| syntax_error(path, reason))?;
+    Ok(Content { entries, format })
 }
 
 /// Describes a TOML error. The parser quotes the line, unless the file may contain a secret.
@@ -145,7 +145,7 @@ fn described(error: &toml::de::Error, text: &str) -> String {
     format!("line {line}: {}", error.message().trim_end())
 }
 
-fn syntax(path: &Path, reason: String) -> ConfigError {
+fn syntax_error(path: &Path, reason: String) -> ConfigError {
     ConfigError::Syntax {
         path: path.to_owned(),
         reason,
@@ -190,7 +190,7 @@ fn is_written_for_kafka(text: &str) -> bool {
     !entries.iter().any(is_toml) && entries.iter().any(is_of_kafka)
 }
 
-fn has_secrets_of_kafka(text: &str) -> bool {
+fn has_kafka_secrets(text: &str) -> bool {
     let entries = properties::parse(text);
     let mut names = entries.iter().map(|(name, _)| name);
     names.any(|name| name.ends_with(".password") || name.ends_with(".jaas.config"))
@@ -225,7 +225,9 @@ mod tests {
     use super::*;
 
     fn entries(text: &str) -> Vec<(String, String)> {
-        content(text, Path::new("millrace.toml")).unwrap().entries
+        parse_content(text, Path::new("millrace.toml"))
+            .unwrap()
+            .entries
     }
 
     #[test]
@@ -251,8 +253,8 @@ mod tests {
     #[test]
     fn names_that_extend_another_name_are_kafka_properties() {
         let text = "broker.id=1\nbroker.id.generation.enable=false\nlisteners=PLAINTEXT://:9092\n";
-        let content = content(text, Path::new("kafka.conf")).unwrap();
-        assert_eq!(content.form, FileFormat::Properties);
+        let content = parse_content(text, Path::new("kafka.conf")).unwrap();
+        assert_eq!(content.format, FileFormat::Properties);
         assert_eq!(content.entries.len(), 3);
     }
 
@@ -265,7 +267,7 @@ mod tests {
             "cores = [",
             "nonsense",
         ] {
-            let rejected = content(text, Path::new("millrace.toml"));
+            let rejected = parse_content(text, Path::new("millrace.toml"));
             assert!(
                 matches!(rejected, Err(ConfigError::Syntax { .. })),
                 "{text}: {rejected:?}"

@@ -8,7 +8,7 @@
 use millrace_model::MAX_BATCH_LEN;
 
 use super::error::{ConfigError, Source};
-use super::hints::{closest_key, closest_protection, implies_protection};
+use super::hints::{closest_key, closest_security_setting, implies_protection};
 use super::keys::KEYS;
 use super::sourced::{HIDDEN, Layer, Origin, Report, SourcedValue};
 use super::{listeners, older_kafka, properties, variables};
@@ -30,9 +30,9 @@ enum Interpretation {
         rank: u8,
     },
     /// The entry is stored under its Kafka name.
-    Kept { name: &'static str, text: String },
+    KafkaSetting { name: &'static str, text: String },
     /// The setting is not one of current Kafka brokers. The text says what to do instead.
-    Gone(&'static str),
+    Removed(&'static str),
     /// The value is empty and sets nothing.
     Unset,
     /// The name is unknown.
@@ -49,23 +49,25 @@ pub(super) fn apply(configured: &SourcedValue, layer: &mut Layer, report: &mut R
         report.explain("`null` means that a setting is not set", &configured.name);
         return;
     }
-    match meaning(&configured.name, value_of(configured, &configured.name)) {
+    match interpret(&configured.name, value_of(configured, &configured.name)) {
         Err(reason) => report.reject(configured.rejected(reason)),
         Ok(Interpretation::Key { key, text, rank }) => {
             let configured = configured.with_text(text);
             layer.set(key, SourcedValue { rank, ..configured });
         }
-        Ok(Interpretation::Kept { name, text }) => {
-            if let Some(reason) = catalogue::broker(name).and_then(|it| it.without_effect()) {
+        Ok(Interpretation::KafkaSetting { name, text }) => {
+            if let Some(reason) = catalogue::broker(name).and_then(|it| it.no_effect_reason()) {
                 report.explain(reason, name);
             }
             layer.set_kafka(name, configured.with_text(text));
         }
         // `port` is probably the `MILLRACE_PORT` that Kubernetes injects.
-        Ok(Interpretation::Gone(instead)) if configured.origin != Origin::OwnVariable => {
-            report.explain(instead, &configured.name);
+        Ok(Interpretation::Removed(advice)) if configured.origin != Origin::MillraceVariable => {
+            report.explain(advice, &configured.name);
         }
-        Ok(Interpretation::Gone(_) | Interpretation::Unknown) => report_unknown(configured, report),
+        Ok(Interpretation::Removed(_) | Interpretation::Unknown) => {
+            report_unknown(configured, report)
+        }
         Ok(Interpretation::Unset) => {}
     }
 }
@@ -104,7 +106,7 @@ pub(super) fn canonical(setting: Setting, text: &str) -> Result<String, String> 
             "{HIDDEN} is what `millrace config` prints in place of a secret; write the real value"
         ));
     }
-    match (row.canonical(text), setting.without_effect()) {
+    match (row.canonical(text), setting.no_effect_reason()) {
         (canonical, Some(reason)) => {
             let text = canonical.unwrap_or_else(|_| text.to_owned());
             match row.tolerates(&text) {
@@ -125,9 +127,10 @@ pub(super) fn reject_placeholders(layer: &Layer, entries: &[SourcedValue], repor
     let Some(providers) = layer.kafka("config.providers") else {
         return;
     };
-    let openings: Vec<String> = providers.elements().map(|it| format!("${{{it}:")).collect();
+    let placeholder_prefixes: Vec<String> =
+        providers.elements().map(|it| format!("${{{it}:")).collect();
     for configured in entries {
-        if openings
+        if placeholder_prefixes
             .iter()
             .any(|opening| configured.text.contains(opening))
         {
@@ -140,7 +143,7 @@ pub(super) fn reject_placeholders(layer: &Layer, entries: &[SourcedValue], repor
 /// Lowers a `message.max.bytes` that Kafka accepts but no frame can hold.
 pub(super) fn cap_batch_size(layer: &mut Layer, report: &mut Report) {
     const KEY: &str = "message.max.bytes";
-    let configured = layer.winner(KEY);
+    let configured = layer.effective(KEY);
     if configured
         .text
         .parse::<i32>()
@@ -177,12 +180,15 @@ pub(super) fn without_unused_claims<'a>(
     used
 }
 
-fn meaning(name: &str, text: &str) -> Result<Interpretation, String> {
-    let known = KEYS.iter().find(|key| key.name == name);
+fn interpret(name: &str, text: &str) -> Result<Interpretation, String> {
+    let known_key = KEYS.iter().find(|key| key.name == name);
     let Some(setting) = catalogue::broker(name) else {
-        let of_older =
-            || older_kafka::advice_for(name).map_or(Interpretation::Unknown, Interpretation::Gone);
-        return Ok(known.map_or_else(of_older, |key| of_key(key.name, text.to_owned(), 0)));
+        let of_older = || {
+            older_kafka::advice_for(name).map_or(Interpretation::Unknown, Interpretation::Removed)
+        };
+        return Ok(
+            known_key.map_or_else(of_older, |key| interpret_key(key.name, text.to_owned(), 0))
+        );
     };
     let text = match (name, text) {
         // As in Kafka, an empty value means that the setting is not set, and so does the ID -1.
@@ -190,13 +196,13 @@ fn meaning(name: &str, text: &str) -> Result<Interpretation, String> {
         // These lists depend on other settings, so `listeners::Table` parses them.
         ("listeners" | "advertised.listeners", _) => {
             let (name, text) = (setting.row.name, text.to_owned());
-            return Ok(Interpretation::Kept { name, text });
+            return Ok(Interpretation::KafkaSetting { name, text });
         }
         ("log.dirs" | "log.dir", _) => match one_directory(text) {
-            Some(only) => only.to_owned(),
+            Some(single) => single.to_owned(),
             None => {
                 let rank = 1 + u8::from(name == "log.dir");
-                return Ok(of_key("data.dirs", text.to_owned(), rank));
+                return Ok(interpret_key("data.dirs", text.to_owned(), rank));
             }
         },
         ("authorizer.class.name", _) if !AUTHORIZERS.contains(&text) => {
@@ -207,13 +213,13 @@ fn meaning(name: &str, text: &str) -> Result<Interpretation, String> {
         }
         _ => text.to_owned(),
     };
-    match known {
-        Some(key) => Ok(of_key(key.name, text, 0)),
+    match known_key {
+        Some(key) => Ok(interpret_key(key.name, text, 0)),
         None => interpret_alias(setting, text),
     }
 }
 
-fn of_key(key: &'static str, text: String, rank: u8) -> Interpretation {
+fn interpret_key(key: &'static str, text: String, rank: u8) -> Interpretation {
     Interpretation::Key { key, text, rank }
 }
 
@@ -221,7 +227,7 @@ fn of_key(key: &'static str, text: String, rank: u8) -> Interpretation {
 fn interpret_alias(setting: Setting, text: String) -> Result<Interpretation, String> {
     let Some((target, unit)) = setting.row.alias_of else {
         let (name, text) = (setting.row.name, canonical(setting, &text)?);
-        return Ok(Interpretation::Kept { name, text });
+        return Ok(Interpretation::KafkaSetting { name, text });
     };
     let text = in_unit(text, unit);
     if let Some(key) = KEYS.iter().find(|key| key.name == target) {
@@ -231,7 +237,7 @@ fn interpret_alias(setting: Setting, text: String) -> Result<Interpretation, Str
             (Unit::Minutes, _) => 2,
             (Unit::Hours, _) => 3,
         };
-        return Ok(of_key(key.name, text, rank));
+        return Ok(interpret_key(key.name, text, rank));
     }
     match catalogue::broker(target) {
         Some(target) if target.row.alias_of.is_none() => interpret_alias(target, text),
@@ -255,7 +261,10 @@ fn in_unit(text: String, unit: Unit) -> String {
 
 /// Returns the only element of a list of directories.
 fn one_directory(text: &str) -> Option<&str> {
-    let mut directories = text.split(',').map(str::trim).filter(|one| !one.is_empty());
+    let mut directories = text
+        .split(',')
+        .map(str::trim)
+        .filter(|directory| !directory.is_empty());
     let first = directories.next().unwrap_or_default();
     directories.next().is_none().then_some(first)
 }
@@ -280,7 +289,7 @@ fn report_unknown(configured: &SourcedValue, report: &mut Report) {
     let is_of_a_service =
         variable.is_some_and(|it| variables::is_service_link(it, &configured.text));
     let is_protection = !is_of_a_service && implies_protection(name);
-    let closest = closest_key(name).or_else(|| closest_protection(name));
+    let closest = closest_key(name).or_else(|| closest_security_setting(name));
     let is_error = match configured.origin {
         Origin::Properties => is_protection || closest.is_some(),
         _ => is_protection || variable.is_none(),
@@ -294,16 +303,16 @@ fn report_unknown(configured: &SourcedValue, report: &mut Report) {
         // A line of a PEM key that lost its continuation is parsed as a name.
         (None, _) if name.len() > 32 && !name.contains('.') => report.ignore(HIDDEN),
         (None, _) => report.ignore(name),
-        (Some(variable), None) if configured.origin != Origin::OwnVariable => {
+        (Some(variable), None) if configured.origin != Origin::MillraceVariable => {
             report.ignore(variable);
         }
         (Some(variable), _) => {
-            let meant = closest.map_or_else(
+            let hint = closest.map_or_else(
                 || "`millrace config` lists all settings".to_owned(),
                 |key| format!("did you mean {}?", variables::variable_of(key)),
             );
             report.add_warning(format!(
-                "the environment variable {variable} is not a setting; {meant}"
+                "the environment variable {variable} is not a setting; {hint}"
             ));
         }
     }
@@ -324,20 +333,20 @@ mod tests {
             ("log.roll.hours", "7 days", "log.roll.ms", "7 days", 3),
             ("log.retention.ms", "5", "log.retention.ms", "5", 0),
         ] {
-            let expected = of_key(key, value.to_owned(), rank);
-            assert_eq!(meaning(name, text), Ok(expected));
+            let expected = interpret_key(key, value.to_owned(), rank);
+            assert_eq!(interpret(name, text), Ok(expected));
         }
-        assert_eq!(meaning("broker.rack", ""), Ok(Interpretation::Unset));
-        assert_eq!(meaning("broker.id", "-1"), Ok(Interpretation::Unset));
+        assert_eq!(interpret("broker.rack", ""), Ok(Interpretation::Unset));
+        assert_eq!(interpret("broker.id", "-1"), Ok(Interpretation::Unset));
         assert_eq!(
-            meaning("log.retention.hour", "1"),
+            interpret("log.retention.hour", "1"),
             Ok(Interpretation::Unknown)
         );
-        let jitter = Interpretation::Kept {
+        let jitter = Interpretation::KafkaSetting {
             name: "log.roll.jitter.ms",
             text: "3600000".to_owned(),
         };
-        assert_eq!(meaning("log.roll.jitter.hours", "1"), Ok(jitter));
+        assert_eq!(interpret("log.roll.jitter.hours", "1"), Ok(jitter));
     }
 
     #[test]
@@ -351,7 +360,7 @@ mod tests {
             ("ssl.keystore.type", "PKCS11", "JKS"),
             ("ssl.keystore.password", HIDDEN, "real value"),
         ] {
-            let rejected = meaning(name, text).unwrap_err();
+            let rejected = interpret(name, text).unwrap_err();
             assert!(rejected.contains(reason), "{rejected}");
         }
     }
@@ -361,7 +370,7 @@ mod tests {
         for setting in catalogue::brokers() {
             if let Some(default) = setting.row.default {
                 let name = setting.row.name;
-                assert!(meaning(name, default).is_ok(), "{name}");
+                assert!(interpret(name, default).is_ok(), "{name}");
             }
         }
     }

@@ -15,7 +15,7 @@ pub struct Assignors(pub Vec<AssignorName>);
 
 impl Setting for Assignors {
     fn parse(text: &str) -> Result<Self, Expected> {
-        const LEGAL: &str = "one or both of uniform and range, for example uniform,range";
+        const EXPECTED: &str = "one or both of uniform and range, for example uniform,range";
         let mut names = Vec::new();
         for name in text.split(',') {
             let name = match name.trim() {
@@ -25,10 +25,10 @@ impl Setting for Assignors {
                 "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => {
                     AssignorName::Range
                 }
-                _ => return Err(LEGAL.into()),
+                _ => return Err(EXPECTED.into()),
             };
             if names.contains(&name) {
-                return Err(LEGAL.into());
+                return Err(EXPECTED.into());
             }
             names.push(name);
         }

@@ -18,10 +18,10 @@ const UNITS: [&str; 26] = [
 ];
 
 /// Words up to this length may have only one typo.
-const SHORT_WORD: usize = 4;
+const SHORT_WORD_LEN: usize = 4;
 
 /// The first words of the names of security settings.
-const PROTECTION_WORDS: [&str; 9] = [
+const SECURITY_WORDS: [&str; 9] = [
     "authorizer",
     "https",
     "listener",
@@ -34,7 +34,7 @@ const PROTECTION_WORDS: [&str; 9] = [
 ];
 
 /// Other settings that protect the broker or decide where it listens.
-const PROTECTION_NAMES: [&str; 8] = [
+const SECURITY_NAMES: [&str; 8] = [
     "advertised.listeners",
     "alter.config.policy.class.name",
     "bootstrap.user.file",
@@ -53,10 +53,10 @@ pub fn closest_key(written: &str) -> Option<&'static str> {
     if let Some(key) = topic_default_of(&written) {
         return Some(key.name);
     }
-    let known = known_words();
+    let vocabulary = known_words();
     let distances = KEYS
         .iter()
-        .filter_map(|key| Some((distance(&written, key.name, &known)?, key.name)));
+        .filter_map(|key| Some((distance(&written, key.name, &vocabulary)?, key.name)));
     let mut distances: Vec<_> = distances.collect();
     distances.sort_unstable();
     match distances[..] {
@@ -71,26 +71,26 @@ pub fn closest_key(written: &str) -> Option<&'static str> {
 pub(super) fn implies_protection(name: &str) -> bool {
     let name = name.to_lowercase().replace(['_', '-'], ".");
     let first = name.split('.').next().unwrap_or_default();
-    PROTECTION_WORDS.contains(&first)
+    SECURITY_WORDS.contains(&first)
         || (name.contains(".name.") && edit_distance(first.as_bytes(), b"listener") <= 2)
-        || closest_protection(&name).is_some()
+        || closest_security_setting(&name).is_some()
 }
 
 /// Returns the security setting that `name` is a misspelling of.
-pub(super) fn closest_protection(name: &str) -> Option<&'static str> {
+pub(super) fn closest_security_setting(name: &str) -> Option<&'static str> {
     let keys = KEYS.iter().map(|key| key.name);
     let names = keys.chain(catalogue::brokers().map(|setting| setting.row.name));
-    let protections = names.filter(|known| {
-        let first = known.split('.').next().unwrap_or_default();
-        PROTECTION_WORDS.contains(&first) || PROTECTION_NAMES.contains(known)
+    let security_settings = names.filter(|candidate| {
+        let first = candidate.split('.').next().unwrap_or_default();
+        SECURITY_WORDS.contains(&first) || SECURITY_NAMES.contains(candidate)
     });
-    let near = protections.filter_map(|known| {
-        let allowed = if known.len() < 10 { 1 } else { 2 };
-        let errors = (known.len().abs_diff(name.len()) <= allowed)
-            .then(|| edit_distance(name.as_bytes(), known.as_bytes()))?;
-        (errors <= allowed).then_some((errors, known))
+    let matches = security_settings.filter_map(|candidate| {
+        let allowed = if candidate.len() < 10 { 1 } else { 2 };
+        let errors = (candidate.len().abs_diff(name.len()) <= allowed)
+            .then(|| edit_distance(name.as_bytes(), candidate.as_bytes()))?;
+        (errors <= allowed).then_some((errors, candidate))
     });
-    near.min().map(|(_, known)| known)
+    matches.min().map(|(_, candidate)| candidate)
 }
 
 fn known_words() -> HashSet<&'static str> {
@@ -102,37 +102,37 @@ fn known_words() -> HashSet<&'static str> {
 
 /// Returns the number of typos between a name and a key, or `None` if the name has a different
 /// meaning.
-fn distance(written: &str, key: &str, known: &HashSet<&str>) -> Option<usize> {
-    let squeezed = |name: &str| name.replace('.', "");
-    if squeezed(written) == squeezed(key) {
+fn distance(written: &str, key: &str, vocabulary: &HashSet<&str>) -> Option<usize> {
+    let without_dots = |name: &str| name.replace('.', "");
+    if without_dots(written) == without_dots(key) {
         return Some(1);
     }
-    let (mut words, mut meant) = (written.split('.'), key.split('.'));
+    let (mut words, mut expected) = (written.split('.'), key.split('.'));
     let mut errors = 0;
     loop {
-        match (words.next(), meant.next()) {
+        match (words.next(), expected.next()) {
             (None, None) => return Some(errors),
-            (Some(word), Some(meant)) if word == meant => {}
-            (Some(word), Some(meant)) => errors += typing_errors(word, meant, known)?,
+            (Some(word), Some(expected)) if word == expected => {}
+            (Some(word), Some(expected)) => errors += typo_count(word, expected, vocabulary)?,
             _ => return None,
         }
     }
 }
 
-fn typing_errors(word: &str, meant: &str, known: &HashSet<&str>) -> Option<usize> {
-    let is_plural = |one: &str, many: &str| many.strip_suffix('s') == Some(one);
-    let is_number_of_other = is_plural(word, meant) || is_plural(meant, word);
+fn typo_count(word: &str, expected: &str, vocabulary: &HashSet<&str>) -> Option<usize> {
+    let is_plural = |singular: &str, plural: &str| plural.strip_suffix('s') == Some(singular);
+    let is_number_of_other = is_plural(word, expected) || is_plural(expected, word);
     // `m` and `ms` are different units.
-    let is_short_unit = word.len().min(meant.len()) < SHORT_WORD && UNITS.contains(&word);
+    let is_short_unit = word.len().min(expected.len()) < SHORT_WORD_LEN && UNITS.contains(&word);
     if is_number_of_other && !is_short_unit {
         return Some(1);
     }
-    if known.contains(word) {
+    if vocabulary.contains(word) {
         return None;
     }
-    let errors = edit_distance(word.as_bytes(), meant.as_bytes());
-    let allowed = match meant.len() {
-        0..=SHORT_WORD => 1,
+    let errors = edit_distance(word.as_bytes(), expected.as_bytes());
+    let allowed = match expected.len() {
+        0..=SHORT_WORD_LEN => 1,
         _ => 2,
     };
     (errors <= allowed).then_some(errors)

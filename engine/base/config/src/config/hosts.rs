@@ -42,8 +42,8 @@ mod tests {
         assert_eq!(hosts.text(), "console.example.com,b");
         assert_eq!(Hosts::parse(&hosts.text()), Ok(hosts));
         assert_eq!(Hosts::parse("none").unwrap().text(), "none");
-        for wrong in ["http://a", "a:80", "a,,b"] {
-            assert!(Hosts::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["http://a", "a:80", "a,,b"] {
+            assert!(Hosts::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -106,12 +106,12 @@ impl fmt::Debug for Images {
 
 impl Images {
     /// Selects the images' variables. `of_kafka` are the properties among the `KAFKA_` variables.
-    pub(super) fn new(all: &BTreeMap<String, String>, of_kafka: &[SourcedValue]) -> Self {
+    pub(super) fn new(environment: &BTreeMap<String, String>, of_kafka: &[SourcedValue]) -> Self {
         let is_setting = |configured: &SourcedValue| {
             catalogue::broker(&configured.name).is_some()
                 || KEYS.iter().any(|key| key.name == configured.name)
         };
-        let is_compatible_image = all
+        let is_compatible_image = environment
             .get("MILLRACE_LOG_KAFKA_READY_LINES")
             .is_some_and(|text| spelling::boolean(text) == Some(true));
         let reads_unprefixed = is_compatible_image || of_kafka.iter().any(is_setting);
@@ -119,7 +119,8 @@ impl Images {
             let is_unprefixed = UNPREFIXED.contains(&variable.as_str());
             !text.trim().is_empty() && (interprets(variable) || (reads_unprefixed && is_unprefixed))
         };
-        let own = |(variable, text): (&String, &String)| (variable.clone(), text.trim().to_owned());
+        let to_owned =
+            |(variable, text): (&String, &String)| (variable.clone(), text.trim().to_owned());
         let of_bitnami = [
             BITNAMI_PREFIX,
             "KAFKA_TLS_TYPE",
@@ -128,13 +129,13 @@ impl Images {
         let is_of_bitnami =
             |variable: &String| of_bitnami.iter().any(|it| variable.starts_with(it));
         Self {
-            variables: all.iter().filter(is_read).map(own).collect(),
-            is_bitnami: all.keys().any(is_of_bitnami),
+            variables: environment.iter().filter(is_read).map(to_owned).collect(),
+            is_bitnami: environment.keys().any(is_of_bitnami),
         }
     }
 
     /// Returns the settings that do not depend on the listeners.
-    pub(super) fn general(&self, report: &mut Report) -> Vec<SourcedValue> {
+    pub(super) fn general_settings(&self, report: &mut Report) -> Vec<SourcedValue> {
         let renamed = [
             ("BROKER_ID", "node.id"),
             ("NODE_ID", "node.id"),
@@ -307,15 +308,15 @@ impl Images {
     fn bitnami_users(&self, report: &mut Report) -> Vec<SourcedValue> {
         let users = self.setting_or_file("KAFKA_CLIENT_USERS", jaas::INLINE, report);
         let passwords = self.setting_or_file("KAFKA_CLIENT_PASSWORDS", jaas::INLINE, report);
-        let (names, words) = (
+        let (names, password_list) = (
             bitnami_list(users.as_ref()),
             bitnami_list(passwords.as_ref()),
         );
-        if names.len() != words.len() {
+        if names.len() != password_list.len() {
             report.conflict(format!(
                 "KAFKA_CLIENT_USERS names {} users, but KAFKA_CLIENT_PASSWORDS has {} passwords",
                 names.len(),
-                words.len()
+                password_list.len()
             ));
             return Vec::new();
         }
@@ -326,7 +327,7 @@ impl Images {
             name: "sasl.enabled.mechanisms".to_owned(),
             ..users.with_text("PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")
         };
-        let module = jaas::plain_module(names.into_iter().zip(words));
+        let module = jaas::plain_module(names.into_iter().zip(password_list));
         vec![users.with_text(module), mechanisms]
     }
 

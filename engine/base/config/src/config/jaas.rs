@@ -102,9 +102,14 @@ pub(super) fn parse_modules(text: &str) -> Result<Vec<Module>, String> {
 pub(super) fn users(modules: &[Module]) -> Result<BTreeMap<String, Password>, String> {
     let mut users = BTreeMap::new();
     for module in modules {
-        let wrong = |what: &str| Err(format!("the login module in line {} {what}", module.line));
+        let invalid = |problem: &str| {
+            Err(format!(
+                "the login module in line {} {problem}",
+                module.line
+            ))
+        };
         if module.class != PLAIN_MODULE && !OTHER_MODULES.contains(&module.class.as_str()) {
-            return wrong(&format!(
+            return invalid(&format!(
                 "is not one of Kafka's, and Java plugins are not supported; users with passwords belong in {PLAIN_MODULE}"
             ));
         }
@@ -116,10 +121,10 @@ pub(super) fn users(modules: &[Module]) -> Result<BTreeMap<String, Password>, St
                 continue;
             };
             if name.is_empty() || password.expose().is_empty() {
-                return wrong("has a user with an empty name or password");
+                return invalid("has a user with an empty name or password");
             }
             if is_placeholder(password) {
-                return wrong("has a ${...} placeholder as a password, which is not expanded");
+                return invalid("has a ${...} placeholder as a password, which is not expanded");
             }
             users.insert(name.to_owned(), password.clone());
         }
@@ -154,7 +159,7 @@ pub(super) fn plain_module<'a>(users: impl Iterator<Item = (&'a str, &'a str)>) 
 
 enum Token {
     Word(String),
-    Mark(char),
+    Punctuation(char),
 }
 
 struct Parser<'a> {
@@ -195,9 +200,9 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn word(&mut self, what: &str) -> Result<String, String> {
+    fn word(&mut self, description: &str) -> Result<String, String> {
         let Some(Token::Word(word)) = self.next.take() else {
-            return Err(self.expected(what));
+            return Err(self.expected(description));
         };
         self.advance()?;
         Ok(word)
@@ -205,7 +210,7 @@ impl<'a> Parser<'a> {
 
     /// Consumes the next token if it is `mark`.
     fn take(&mut self, mark: char) -> Result<bool, String> {
-        let is_next = matches!(self.next, Some(Token::Mark(next)) if next == mark);
+        let is_next = matches!(self.next, Some(Token::Punctuation(next)) if next == mark);
         if is_next {
             self.advance()?;
         }
@@ -219,8 +224,11 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn expected(&self, what: &str) -> String {
-        format!("invalid JAAS syntax in line {}: expected {what}", self.line)
+    fn expected(&self, description: &str) -> String {
+        format!(
+            "invalid JAAS syntax in line {}: expected {description}",
+            self.line
+        )
     }
 
     fn advance(&mut self) -> Result<(), String> {
@@ -234,7 +242,7 @@ impl<'a> Parser<'a> {
                 ('/', Some('/')) => while self.character().is_some_and(|c| c != '\n') {},
                 ('/', Some('*')) => self.skip_comment()?,
                 ('"' | '\'', _) => break Some(Token::Word(self.quoted(first)?)),
-                _ if is_mark(first) => break Some(Token::Mark(first)),
+                _ if is_mark(first) => break Some(Token::Punctuation(first)),
                 _ => {
                     let mut word = String::from(first);
                     let is_part = |c: &char| !c.is_whitespace() && !is_mark(*c) && *c != '"';
@@ -351,8 +359,9 @@ mod tests {
             for _ in 0..random.usize(1..4) {
                 let at = random.usize(..text.len());
                 let end = text.len().min(at + random.usize(..12));
-                let with = ["", "\"", ";", "{", "}", "/*", "\\", "\n", " "][random.usize(..9)];
-                text.replace_range(at..end, with);
+                let replacement =
+                    ["", "\"", ";", "{", "}", "/*", "\\", "\n", " "][random.usize(..9)];
+                text.replace_range(at..end, replacement);
             }
             let errors = match parse_file(&text) {
                 Ok(sections) => {

@@ -73,8 +73,8 @@ impl Layers {
     /// # Errors
     /// The text is neither TOML nor properties.
     pub fn toml(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let content = file::content(text, path)?;
-        let origin = match content.form {
+        let content = file::parse_content(text, path)?;
+        let origin = match content.format {
             FileFormat::Toml => Origin::Toml,
             FileFormat::Properties => Origin::Properties,
         };
@@ -88,12 +88,13 @@ impl Layers {
 
     /// Adds the `MILLRACE_*` variables and the variables of Kafka's container images.
     #[must_use]
-    pub fn environment(mut self, all: impl IntoIterator<Item = (String, String)>) -> Self {
-        let all: BTreeMap<String, String> = all.into_iter().collect();
-        let of_kafka = variables::of_kafka(&all);
-        self.images = Images::new(&all, &of_kafka);
+    pub fn environment(mut self, variables: impl IntoIterator<Item = (String, String)>) -> Self {
+        let variables: BTreeMap<String, String> = variables.into_iter().collect();
+        let of_kafka = variables::of_kafka(&variables);
+        self.images = Images::new(&variables, &of_kafka);
         self.entries.extend(of_kafka);
-        self.entries.extend(variables::own(&all));
+        self.entries
+            .extend(variables::millrace_settings(&variables));
         self
     }
 
@@ -103,7 +104,7 @@ impl Layers {
     /// The key is unknown.
     pub fn flag(mut self, key: &str, text: &str) -> Result<Self, ConfigError> {
         let source = Source::Flag(key.replace('.', "-"));
-        let is_known = KEYS.iter().any(|known| known.name == key)
+        let is_known = KEYS.iter().any(|entry| entry.name == key)
             || catalogue::broker(key).is_some()
             || key.starts_with(listeners::PREFIX);
         if !is_known {
@@ -120,7 +121,7 @@ impl Layers {
 
     /// Makes [`Self::build`] load the key stores and trust stores, and report their errors too.
     #[must_use]
-    pub fn checking_certificates(mut self) -> Self {
+    pub fn with_certificate_checks(mut self) -> Self {
         self.checks_certificates = true;
         self
     }
@@ -129,7 +130,7 @@ impl Layers {
     ///
     /// # Errors
     /// A name is unknown, a value is invalid, settings conflict, or a setting asks for protection
-    /// that the broker cannot give. Several errors are returned as [`ConfigError::Several`].
+    /// that the broker cannot give. Several errors are returned as [`ConfigError::Multiple`].
     pub fn build(self) -> Result<Effective, ConfigError> {
         let (mut layer, mut report) = (self.defaults, Report::default());
         if let Some(path) = &self.empty_file {
@@ -138,7 +139,12 @@ impl Layers {
             ));
         }
         let entries = from_kafka::without_unused_claims(&self.entries, &mut report);
-        for configured in self.images.general(&mut report).iter().chain(entries) {
+        for configured in self
+            .images
+            .general_settings(&mut report)
+            .iter()
+            .chain(entries)
+        {
             from_kafka::apply(configured, &mut layer, &mut report);
         }
         let table = Table::of(&mut layer, &mut report);
@@ -183,7 +189,7 @@ impl Layers {
 fn check(config: &Config, layer: &Layer, report: &mut Report) {
     let (defaults, errors) = config.resolve_topic_defaults();
     for (key, SettingError { why: reason, .. }) in errors {
-        let configured = layer.winner(key);
+        let configured = layer.effective(key);
         report.reject(ConfigError::TopicDefault {
             key: configured.name.clone(),
             text: configured.text.clone(),
@@ -201,21 +207,21 @@ fn check(config: &Config, layer: &Layer, report: &mut Report) {
     }
     let directories = match config.data_dirs.0.as_slice() {
         [] => std::slice::from_ref(&config.data_dir),
-        several => several,
+        multiple => multiple,
     };
     if let Err(reason) = config.cordoned_log_dirs.check(directories) {
-        report.reject(layer.winner("cordoned.log.dirs").rejected(reason));
+        report.reject(layer.effective("cordoned.log.dirs").rejected(reason));
     }
     if config.log_dir_failure_timeout.0.is_zero() {
         report.reject(
             layer
-                .winner("log.dir.failure.timeout.ms")
+                .effective("log.dir.failure.timeout.ms")
                 .invalid("a time greater than 0"),
         );
     }
     if config.otlp_interval.0.is_zero() {
         let expected = "an interval greater than 0; to disable exports, set otlp.endpoint = none";
-        report.reject(layer.winner("otlp.interval.ms").invalid(expected));
+        report.reject(layer.effective("otlp.interval.ms").invalid(expected));
     }
     if defaults.min_compaction_lag_ms > defaults.max_compaction_lag_ms {
         report.conflict(

@@ -68,7 +68,7 @@ impl Config {
         let port = self.kafka_listeners();
         Some(AccessSetup {
             mode: Mode::Auto,
-            listeners: match port.iter().all(KafkaListener::admits_anonymous) {
+            listeners: match port.iter().all(KafkaListener::allows_anonymous) {
                 true => Listeners::Adaptive,
                 false => Listeners::AdaptiveWithCertificates,
             },
@@ -135,28 +135,28 @@ impl Config {
 
 /// Returns the names of the keys and Kafka-only settings that differ between two configurations.
 #[must_use]
-pub fn differences(one: &Config, other: &Config) -> Vec<&'static str> {
-    let pairs = one.entries().into_iter().zip(other.entries());
-    let keys = pairs.filter(|(one, other)| one.value != other.value);
-    let mut names: Vec<&str> = keys.map(|(one, _)| one.name).collect();
-    if one.named_listeners != other.named_listeners
-        || one.adaptive_listener != other.adaptive_listener
+pub fn differences(config: &Config, other: &Config) -> Vec<&'static str> {
+    let pairs = config.entries().into_iter().zip(other.entries());
+    let keys = pairs.filter(|(config, other)| config.value != other.value);
+    let mut names: Vec<&str> = keys.map(|(config, _)| config.name).collect();
+    if config.named_listeners != other.named_listeners
+        || config.adaptive_listener != other.adaptive_listener
     {
         names.push(LISTENER_SETTINGS);
     }
-    if one.controller_password != other.controller_password {
+    if config.controller_password != other.controller_password {
         names.push("the password of the controller listener");
     }
     // Both values are `[hidden]` in the Kafka-only settings.
-    if let (Some(one), Some(other)) = (&one.delegation_key, &other.delegation_key)
-        && one != other
+    if let (Some(config), Some(other)) = (&config.delegation_key, &other.delegation_key)
+        && config != other
     {
         names.push(super::keys::DELEGATION_KEY);
     }
-    let (one, other) = (&one.settings_of_kafka, &other.settings_of_kafka);
-    let new = other.keys().filter(|name| !one.contains_key(*name));
-    let all = one.keys().chain(new);
-    names.extend(all.filter(|name| one.get(*name) != other.get(*name)));
+    let (config, other) = (&config.settings_of_kafka, &other.settings_of_kafka);
+    let new = other.keys().filter(|name| !config.contains_key(*name));
+    let all = config.keys().chain(new);
+    names.extend(all.filter(|name| config.get(*name) != other.get(*name)));
     names
 }
 
@@ -193,13 +193,13 @@ mod tests {
 
     #[test]
     fn users_are_reloaded_and_addresses_are_not() {
-        let with = |listeners: &str, user: &str| {
+        let config_with = |listeners: &str, user: &str| {
             let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
             let users = format!("{module} user_{user}=\"secret\";");
             config(&[("listeners", listeners), ("sasl.jaas.config", &users)])
         };
-        let running = with("SASL_PLAINTEXT://:1", "alice");
-        let next = with("SASL_PLAINTEXT://:2", "bob");
+        let running = config_with("SASL_PLAINTEXT://:1", "alice");
+        let next = config_with("SASL_PLAINTEXT://:2", "bob");
         let updated = running.updated(&next);
         let listener = &updated.named_listeners[0];
         assert_eq!(listener.plain_users.keys().collect::<Vec<_>>(), ["bob"]);
@@ -213,13 +213,13 @@ mod tests {
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
         let running = config(&[("sasl.jaas.config", &format!("{module} user_a=b;"))]);
         let emptied = running.updated(&config(&[("sasl.jaas.config", &format!("{module};"))]));
-        let nothing = AccessSetup::default();
-        assert!(running.is_opened_by(&emptied, nothing));
-        assert!(!running.is_opened_by(&running, nothing));
-        assert!(!running.is_opened_by(&config(&[("security", "open")]), nothing));
+        let empty_setup = AccessSetup::default();
+        assert!(running.is_opened_by(&emptied, empty_setup));
+        assert!(!running.is_opened_by(&running, empty_setup));
+        assert!(!running.is_opened_by(&config(&[("security", "open")]), empty_setup));
         let with_users = AccessSetup {
             has_users: true,
-            ..nothing
+            ..empty_setup
         };
         assert!(!running.is_opened_by(&emptied, with_users));
     }

@@ -47,9 +47,9 @@ impl LogLevel {
     #[must_use]
     pub fn from_environment(text: &str) -> Self {
         let directives = split(text);
-        let known = directives.filter(|directive| is_legal(directive));
-        let known: Vec<&str> = known.collect();
-        Self::of(text, &known)
+        let valid = directives.filter(|directive| is_valid(directive));
+        let valid: Vec<&str> = valid.collect();
+        Self::from_directives(text, &valid)
     }
 
     /// Returns the filter for these levels.
@@ -61,13 +61,13 @@ impl LogLevel {
     /// Returns the level of a module or of [`ROOT_LOGGER`]. Span and field directives are ignored.
     #[must_use]
     pub fn level_of(&self, logger: &str) -> &'static str {
-        let holds = |of: &&str| *of == ROOT_LOGGER || logger.starts_with(*of);
+        let applies = |module: &&str| *module == ROOT_LOGGER || logger.starts_with(*module);
         let directives = split(&self.directives).filter_map(logger_of);
-        let directives = directives.filter(|(of, _)| holds(of));
+        let directives = directives.filter(|(module, _)| applies(module));
         // The longest matching name applies, as in the filter.
-        let nearest = directives.max_by_key(|(of, _)| match *of == ROOT_LOGGER {
+        let nearest = directives.max_by_key(|(module, _)| match *module == ROOT_LOGGER {
             true => 0,
-            false => of.len(),
+            false => module.len(),
         });
         nearest.map_or(DEFAULT_LEVEL, |(_, level)| level)
     }
@@ -77,12 +77,12 @@ impl LogLevel {
     pub fn with_levels(&self, levels: &BTreeMap<String, &'static str>) -> Self {
         let is_other =
             |directive: &&str| logger_of(directive).is_some_and(|(of, _)| levels.contains_key(of));
-        let stay = split(&self.directives).filter(|directive| !is_other(directive));
+        let retained = split(&self.directives).filter(|directive| !is_other(directive));
         let new = levels.iter().map(|(logger, level)| match logger.as_str() {
             ROOT_LOGGER => (*level).to_owned(),
             logger => format!("{logger}={level}"),
         });
-        let directives: Vec<String> = stay.map(str::to_owned).chain(new).collect();
+        let directives: Vec<String> = retained.map(str::to_owned).chain(new).collect();
         Self {
             text: self.text.clone(),
             directives: directives.join(","),
@@ -91,20 +91,20 @@ impl LogLevel {
 
     /// Converts a Kafka logger level to the corresponding level.
     #[must_use]
-    pub fn of_logger(word: &str) -> Option<&'static str> {
+    pub fn of_logger(name: &str) -> Option<&'static str> {
         let is_known = KAFKA_LEVELS
             .iter()
-            .any(|known| known.eq_ignore_ascii_case(word));
-        level(word).filter(|_| is_known)
+            .any(|known| known.eq_ignore_ascii_case(name));
+        level(name).filter(|_| is_known)
     }
 
-    fn of(text: &str, directives: &[&str]) -> Self {
+    fn from_directives(text: &str, directives: &[&str]) -> Self {
         let has_general = directives
             .iter()
             .any(|directive| level(directive).is_some());
-        let general = (!has_general).then(|| DEFAULT_LEVEL.to_owned());
+        let default_directive = (!has_general).then(|| DEFAULT_LEVEL.to_owned());
         let directives = directives.iter().map(|directive| canonical(directive));
-        let directives: Vec<String> = general.into_iter().chain(directives).collect();
+        let directives: Vec<String> = default_directive.into_iter().chain(directives).collect();
         Self {
             text: text.to_owned(),
             directives: directives.join(","),
@@ -114,13 +114,13 @@ impl LogLevel {
 
 impl Setting for LogLevel {
     fn parse(text: &str) -> Result<Self, Expected> {
-        const LEGAL: &str = "error, warn, info, debug, trace or off, and for parts of the broker for example \
+        const EXPECTED: &str = "error, warn, info, debug, trace or off, and for parts of the broker for example \
              info,millrace_controller=debug";
         let directives: Vec<&str> = split(text).collect();
-        if directives.is_empty() || !directives.iter().all(|directive| is_legal(directive)) {
-            return Err(LEGAL.into());
+        if directives.is_empty() || !directives.iter().all(|directive| is_valid(directive)) {
+            return Err(EXPECTED.into());
         }
-        Ok(Self::of(text, &directives))
+        Ok(Self::from_directives(text, &directives))
     }
 
     fn text(&self) -> String {
@@ -142,22 +142,22 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
     parts.map(str::trim).filter(|part| !part.is_empty())
 }
 
-fn level(word: &str) -> Option<&'static str> {
-    let word = word.to_ascii_lowercase();
+fn level(name: &str) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase();
     let mut levels = LEVELS.iter();
     levels.find_map(|(level, others)| {
-        (*level == word || others.contains(&word.as_str())).then_some(*level)
+        (*level == name || others.contains(&name.as_str())).then_some(*level)
     })
 }
 
 /// Accepts a level, a broker module without a level (which logs everything), or any module or span
 /// with a level.
-fn is_legal(directive: &str) -> bool {
+fn is_valid(directive: &str) -> bool {
     if level(directive).is_some() {
         return true;
     }
     let is_named = match directive.rsplit_once('=') {
-        Some((_, word)) => level(word).is_some(),
+        Some((_, level_name)) => level(level_name).is_some(),
         None => directive.starts_with(OWN_MODULES),
     };
     is_named && canonical(directive).parse::<Directive>().is_ok()
@@ -173,7 +173,7 @@ fn logger_of(directive: &str) -> Option<(&str, &'static str)> {
         return None;
     }
     match directive.rsplit_once('=') {
-        Some((module, word)) => Some((module, level(word)?)),
+        Some((module, level_name)) => Some((module, level(level_name)?)),
         None => Some((directive, "trace")),
     }
 }
@@ -184,7 +184,7 @@ fn canonical(directive: &str) -> String {
         return level.to_owned();
     }
     match directive.rsplit_once('=') {
-        Some((target, word)) => match level(word) {
+        Some((target, level_name)) => match level(level_name) {
             Some(level) => format!("{target}={level}"),
             None => directive.to_owned(),
         },
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn standard_level_names_are_accepted() {
-        for (text, meant) in [
+        for (text, expected) in [
             ("info", "info"),
             ("INFO", "info"),
             ("warning", "warn"),
@@ -219,7 +219,7 @@ mod tests {
                 "info,millrace_engine[{a,b}]=trace",
             ),
         ] {
-            assert_eq!(directives(text), meant, "{text}");
+            assert_eq!(directives(text), expected, "{text}");
             assert_eq!(LogLevel::parse(text).unwrap().text(), text);
         }
     }
@@ -249,31 +249,31 @@ mod tests {
             loggers.map(|logger| log.level_of(logger))
         };
         assert_eq!(level_of(&log), ["warn", "debug", "trace", "warn"]);
-        let own = [("root", "error"), ("millrace_engine::kafka", "info")];
-        let own = own.map(|(logger, level)| (logger.to_owned(), level));
-        let changed = log.with_levels(&BTreeMap::from(own));
+        let overrides = [("root", "error"), ("millrace_engine::kafka", "info")];
+        let overrides = overrides.map(|(logger, level)| (logger.to_owned(), level));
+        let changed = log.with_levels(&BTreeMap::from(overrides));
         assert_eq!(level_of(&changed), ["error", "info", "trace", "error"]);
         assert_eq!(changed.level_of("millrace_engine"), "debug");
         assert_eq!(changed.text(), log.text());
         assert_eq!(log.with_levels(&BTreeMap::new()), log);
-        for (word, level) in [
+        for (name, level) in [
             ("FATAL", Some("error")),
             ("Debug", Some("debug")),
             ("off", None),
             ("4", None),
         ] {
-            assert_eq!(LogLevel::of_logger(word), level, "{word}");
+            assert_eq!(LogLevel::of_logger(name), level, "{name}");
         }
     }
 
     #[test]
     fn foreign_environment_filters_do_not_silence_logging() {
-        let of = |text| LogLevel::from_environment(text).directives;
-        assert_eq!(of("myapp=debug"), "info,myapp=debug");
-        assert_eq!(of("verbose"), "info");
-        assert_eq!(of("myapp"), "info");
-        assert_eq!(of("warn,myapp=debug"), "warn,myapp=debug");
-        assert_eq!(of(""), "info");
-        assert_eq!(of("a=b=c,["), "info");
+        let parse = |text| LogLevel::from_environment(text).directives;
+        assert_eq!(parse("myapp=debug"), "info,myapp=debug");
+        assert_eq!(parse("verbose"), "info");
+        assert_eq!(parse("myapp"), "info");
+        assert_eq!(parse("warn,myapp=debug"), "warn,myapp=debug");
+        assert_eq!(parse(""), "info");
+        assert_eq!(parse("a=b=c,["), "info");
     }
 }

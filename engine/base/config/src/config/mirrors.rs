@@ -78,7 +78,7 @@ impl ClientSettings {
     /// A message that names the file and the cause.
     pub fn load(path: &Path) -> Result<Self, String> {
         let text = file::read(path).map_err(|error| error.to_string())?;
-        let entries = properties::parse(&file::with_line_feeds(&text)).into_iter();
+        let entries = properties::parse(&file::normalize_line_endings(&text)).into_iter();
         let file = ClientFile {
             entries: entries.collect(),
             directory: path.parent().unwrap_or(path),

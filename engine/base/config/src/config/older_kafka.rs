@@ -5,10 +5,10 @@
 struct RemovedSettings {
     /// Full names, or prefixes that end with a dot.
     names: &'static [&'static str],
-    instead: &'static str,
+    advice: &'static str,
 }
 
-const GONE: [RemovedSettings; 9] = [
+const REMOVED: [RemovedSettings; 9] = [
     RemovedSettings {
         names: &[
             "sasl.mechanism",
@@ -18,39 +18,39 @@ const GONE: [RemovedSettings; 9] = [
             "ssl.ca.location",
             "ssl.enabled.mechanisms",
         ],
-        instead: "Kafka's brokers ignore them too: a listener gets its protocol from listener.security.protocol.map",
+        advice: "Kafka's brokers ignore them too: a listener gets its protocol from listener.security.protocol.map",
     },
     RemovedSettings {
         names: &["zookeeper."],
-        instead: "there is no ZooKeeper: brokers of a cluster have controller.quorum.voters, cluster.id and certificates, which \
+        advice: "there is no ZooKeeper: brokers of a cluster have controller.quorum.voters, cluster.id and certificates, which \
                   `millctl certs` makes and prints",
     },
     RemovedSettings {
         names: &["host.name", "port"],
-        instead: "write listeners = \"HOST:PORT\"",
+        advice: "write listeners = \"HOST:PORT\"",
     },
     RemovedSettings {
         names: &["advertised.host.name", "advertised.port"],
-        instead: "write advertised.listeners = \"HOST:PORT\"",
+        advice: "write advertised.listeners = \"HOST:PORT\"",
     },
     RemovedSettings {
         names: &["log.message.timestamp.difference.max.ms"],
-        instead: "write log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
+        advice: "write log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
     },
     RemovedSettings {
         names: &["quota.producer.default", "quota.consumer.default"],
-        instead: "set it with `kafka-configs.sh --entity-type clients --entity-default` as producer_byte_rate or consumer_byte_rate",
+        advice: "set it with `kafka-configs.sh --entity-type clients --entity-default` as producer_byte_rate or consumer_byte_rate",
     },
     RemovedSettings {
         names: &["inter.broker.protocol.version"],
-        instead: "`kafka-features.sh upgrade` raises the feature level after all brokers are upgraded",
+        advice: "`kafka-features.sh upgrade` raises the feature level after all brokers are upgraded",
     },
     RemovedSettings {
         names: &[
             "log.message.format.version",
             "log.message.downconversion.enable",
         ],
-        instead: "records are always stored and sent in message format v2 (Kafka 0.11 and later)",
+        advice: "records are always stored and sent in message format v2 (Kafka 0.11 and later)",
     },
     RemovedSettings {
         names: &[
@@ -58,17 +58,19 @@ const GONE: [RemovedSettings; 9] = [
             "broker.id.generation.enable",
             "reserved.broker.max.id",
         ],
-        instead: "brokers communicate over QUIC and are identified by node.id",
+        advice: "brokers communicate over QUIC and are identified by node.id",
     },
 ];
 
 /// Returns the advice for `name`, which is not in the catalogue, or `None` if it is not a known
 /// former setting.
 pub(super) fn advice_for(name: &str) -> Option<&'static str> {
-    let is_meant =
-        |known: &&str| *known == name || known.ends_with('.') && name.starts_with(*known);
-    let gone = GONE.iter().find(|gone| gone.names.iter().any(is_meant));
-    gone.map(|gone| gone.instead)
+    let matches =
+        |pattern: &&str| *pattern == name || pattern.ends_with('.') && name.starts_with(*pattern);
+    let removed = REMOVED
+        .iter()
+        .find(|removed| removed.names.iter().any(matches));
+    removed.map(|removed| removed.advice)
 }
 
 #[cfg(test)]
@@ -86,8 +88,8 @@ mod tests {
             ("port", "listeners = "),
             ("security.protocol", "listener.security.protocol.map"),
         ] {
-            let instead = advice_for(name).unwrap_or_default();
-            assert!(instead.contains(part), "{name}: {instead}");
+            let advice = advice_for(name).unwrap_or_default();
+            assert!(advice.contains(part), "{name}: {advice}");
         }
         for name in [
             "ports",
@@ -102,7 +104,7 @@ mod tests {
 
     #[test]
     fn current_kafka_settings_are_in_the_catalogue() {
-        let names = GONE.iter().flat_map(|gone| gone.names);
+        let names = REMOVED.iter().flat_map(|removed| removed.names);
         for name in names {
             assert!(catalogue::broker(name).is_none(), "{name}");
         }

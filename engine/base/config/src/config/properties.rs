@@ -44,8 +44,10 @@ pub(super) fn value(text: &str) -> String {
 
 /// Removes a pair of quotes around `text`.
 pub(super) fn unquoted(text: &str) -> &str {
-    let inside = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
-    inside('"').or_else(|| inside('\'')).map_or(text, str::trim)
+    let strip_quotes = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
+    strip_quotes('"')
+        .or_else(|| strip_quotes('\''))
+        .map_or(text, str::trim)
 }
 
 /// Returns whether a line ends with an unescaped backslash.
@@ -58,9 +60,10 @@ fn continues(line: &str) -> bool {
 fn entry(line: &str) -> (String, String) {
     let mut is_escaped = false;
     let end = line.find(|character: char| {
-        let ends = !is_escaped && (matches!(character, '=' | ':') || character.is_whitespace());
+        let is_separator =
+            !is_escaped && (matches!(character, '=' | ':') || character.is_whitespace());
         is_escaped = character == '\\' && !is_escaped;
-        ends
+        is_separator
     });
     let (name, rest) = line.split_at(end.unwrap_or(line.len()));
     let rest = rest.trim_start();
@@ -84,8 +87,8 @@ fn unescaped(text: &str) -> String {
             Some('u') => {
                 let digits: String = characters.by_ref().take(4).collect();
                 let code = u32::from_str_radix(&digits, 16).ok();
-                let meant = code.and_then(char::from_u32);
-                plain.push(meant.unwrap_or(char::REPLACEMENT_CHARACTER));
+                let decoded = code.and_then(char::from_u32);
+                plain.push(decoded.unwrap_or(char::REPLACEMENT_CHARACTER));
             }
             Some(other) => plain.push(other),
             None => {}
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_text_is_read_to_its_end() {
+    fn malformed_text_is_read_to_its_end() {
         assert_eq!(parse("a=\\u12"), [("a".to_owned(), "\u{12}".to_owned())]);
         assert_eq!(parse("a=b\\"), [("a".to_owned(), "b".to_owned())]);
         assert_eq!(parse("=x"), [(String::new(), "x".to_owned())]);

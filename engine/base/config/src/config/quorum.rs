@@ -54,13 +54,13 @@ pub(super) fn resolve(
     report: &mut Report,
 ) -> Quorum {
     reject_unsupported(layer, table, report);
-    let voters = layer.winner(VOTERS).clone();
+    let voters = layer.effective(VOTERS).clone();
     let is_of_kafka = layer.kafka("process.roles").is_some()
         || voters.origin == Origin::KafkaVariable
         || table.controller.address.is_some();
     let (mut derives_peer_keys, mut password) = (false, None);
     if is_of_kafka && !is_none(&voters.text) {
-        if !is_none(&layer.winner("tls.ca.file").text) {
+        if !is_none(&layer.effective("tls.ca.file").text) {
             listen_on_voter_address(layer, table);
         } else if !voters.text.contains(',') {
             become_standalone(&voters, layer, report);
@@ -70,7 +70,7 @@ pub(super) fn resolve(
             report.add_warning(DERIVED_KEYS);
         } else if table.controller.protocol == Some(ListenerProtocol::SaslPlaintext) {
             match controller_password(layer, table, images, report) {
-                Ok(found) => (derives_peer_keys, password) = (true, Some(found)),
+                Ok(secret) => (derives_peer_keys, password) = (true, Some(secret)),
                 Err(reason) => report.reject_key(VOTERS, voters.rejected(reason)),
             }
             use_controller_listener(layer, table);
@@ -83,7 +83,7 @@ pub(super) fn resolve(
             report.reject_key(VOTERS, voters.rejected(reason));
         }
     }
-    let id = layer.winner("cluster.id");
+    let id = layer.effective("cluster.id");
     let has_kafka_form = !is_none(&id.text) && id.text.parse::<ClusterId>().is_err();
     Quorum {
         is_of_kafka: is_of_kafka || has_kafka_form,
@@ -143,15 +143,20 @@ fn can_be_own_controller(address: &str, table: &Table) -> bool {
         .chain(of_controller)
         .flatten()
         .filter_map(|it| advertised_address(&it.text))
-        .any(|(own, _)| own.eq_ignore_ascii_case(&host));
+        .any(|(local_host, _)| local_host.eq_ignore_ascii_case(&host));
     (ports.is_empty() || ports.contains(&port)) && (is_listed || is_own_host_name(&host))
 }
 
 /// Returns whether `host` is this machine's name. Either may have a domain that the other lacks.
 fn is_own_host_name(host: &str) -> bool {
-    let own = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let (own, host) = (own.trim().to_ascii_lowercase(), host.to_ascii_lowercase());
-    own == host || own.starts_with(&format!("{host}.")) || host.starts_with(&format!("{own}."))
+    let hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let (hostname, host) = (
+        hostname.trim().to_ascii_lowercase(),
+        host.to_ascii_lowercase(),
+    );
+    hostname == host
+        || hostname.starts_with(&format!("{host}."))
+        || host.starts_with(&format!("{hostname}."))
 }
 
 /// Removes a single voter, which must be this node. Its address is not used and need not be valid.
@@ -162,7 +167,7 @@ fn become_standalone(voters: &SourcedValue, layer: &mut Layer, report: &mut Repo
     if layer.is_default("node.id") && voters.origin == Origin::KafkaVariable {
         layer.replace("node.id", voters.with_text(voter.trim()));
     }
-    match layer.winner("node.id").text == voter.trim() {
+    match layer.effective("node.id").text == voter.trim() {
         true => layer.replace(VOTERS, voters.with_text("none")),
         false => report.reject_key(VOTERS, voters.rejected(ONE_CONTROLLER)),
     }
@@ -170,9 +175,9 @@ fn become_standalone(voters: &SourcedValue, layer: &mut Layer, report: &mut Repo
 
 /// Returns the port in this broker's entry among the voters.
 fn own_voter_port(layer: &Layer) -> Option<u16> {
-    let own: BrokerId = layer.winner("node.id").text.parse().ok()?;
-    let voters = Voters::parse(&layer.winner(VOTERS).text).ok()?;
-    let voter = voters.0.iter().find(|voter| voter.broker == own)?;
+    let node_id: BrokerId = layer.effective("node.id").text.parse().ok()?;
+    let voters = Voters::parse(&layer.effective(VOTERS).text).ok()?;
+    let voter = voters.0.iter().find(|voter| voter.broker == node_id)?;
     Some(voter.port)
 }
 
@@ -186,7 +191,7 @@ fn listen_on_voter_address(layer: &mut Layer, table: &Table) {
     if let Some(address) = &table.controller.address
         && layer.is_default("quic")
         && own_voter_port(layer).is_some_and(|port| port_of(&address.text) == Some(port))
-        && port_of(&address.text) != port_of(&layer.winner("quic").text)
+        && port_of(&address.text) != port_of(&layer.effective("quic").text)
     {
         layer.replace("quic", address.clone());
     }
@@ -205,13 +210,13 @@ fn use_controller_listener(layer: &mut Layer, table: &Table) {
     }
     let own_port = own_voter_port(layer);
     if layer.is_default("quic") {
-        let of_voter = own_port.map(|port| layer.winner(VOTERS).with_text(format!(":{port}")));
+        let of_voter = own_port.map(|port| layer.effective(VOTERS).with_text(format!(":{port}")));
         if let Some(address) = table.controller.address.clone().or(of_voter) {
             layer.replace("quic", address);
         }
     }
     if own_port.is_none() && layer.is_default("advertised.quic") {
-        let port = port_of(&layer.winner("quic").text);
+        let port = port_of(&layer.effective("quic").text);
         let of_inter_broker = || {
             let advertised = table.clients.first()?.advertised.as_ref()?;
             let (host, _) = advertised_address(&advertised.text)?;

@@ -22,7 +22,7 @@ pub(super) enum Origin {
     /// `KAFKA_*` and `KAFKA_CFG_*`.
     KafkaVariable,
     /// `MILLRACE_*`.
-    OwnVariable,
+    MillraceVariable,
     Flag,
 }
 
@@ -82,7 +82,7 @@ impl SourcedValue {
 
     /// Builds an error that names the setting and its source, but not its value.
     pub(super) fn rejected(&self, reason: impl Into<String>) -> ConfigError {
-        ConfigError::NotHere {
+        ConfigError::Unsupported {
             name: self.name.clone(),
             source_of_value: self.source.clone(),
             why: reason.into(),
@@ -137,7 +137,7 @@ impl Default for Layer {
 impl Layer {
     /// Sets a key, unless its present value takes precedence.
     pub(super) fn set(&mut self, key: &'static str, configured: SourcedValue) {
-        if configured.overrides(self.winner(key)) {
+        if configured.overrides(self.effective(key)) {
             self.replace(key, configured);
         }
     }
@@ -156,14 +156,14 @@ impl Layer {
     }
 
     /// Returns the highest-precedence value of a key.
-    pub(super) fn winner(&self, key: &str) -> &SourcedValue {
+    pub(super) fn effective(&self, key: &str) -> &SourcedValue {
         self.keys
             .get(key)
             .expect("every key starts with its default")
     }
 
     pub(super) fn is_default(&self, key: &str) -> bool {
-        self.winner(key).origin == Origin::Default
+        self.effective(key).origin == Origin::Default
     }
 
     /// Returns a Kafka setting that is not a key, if it is stated.
@@ -175,7 +175,7 @@ impl Layer {
     pub(super) fn settings_of_kafka(&self) -> BTreeMap<&'static str, String> {
         let others = self.others.iter();
         others
-            .map(|(name, configured)| (*name, shown(name, configured).to_owned()))
+            .map(|(name, configured)| (*name, display_value(name, configured).to_owned()))
             .collect()
     }
 
@@ -186,13 +186,13 @@ impl Layer {
         default: &str,
         report: &mut Report,
     ) -> T {
-        let configured = self.winner(key);
+        let configured = self.effective(key);
         T::parse(configured.text.trim()).unwrap_or_else(|expected| {
             let port = default.rsplit(':').next();
             let port = port.filter(|port| port.parse::<u16>().is_ok());
             // Advertised addresses have no default port.
-            let usual = if key.contains("quic") { "9644" } else { "9092" };
-            let expected = expected.replace("{port}", port.unwrap_or(usual));
+            let default_port = if key.contains("quic") { "9644" } else { "9092" };
+            let expected = expected.replace("{port}", port.unwrap_or(default_port));
             let error = match T::MAY_HOLD_SECRET {
                 true => configured.rejected(format!("expected {expected}")),
                 false => configured.invalid(&expected),
@@ -204,7 +204,7 @@ impl Layer {
 }
 
 /// Returns the value of the Kafka setting `name` as it may be printed.
-pub(super) fn shown<'a>(name: &str, configured: &'a SourcedValue) -> &'a str {
+pub(super) fn display_value<'a>(name: &str, configured: &'a SourcedValue) -> &'a str {
     match is_secret(name) {
         true => HIDDEN,
         false => &configured.text,
@@ -234,7 +234,11 @@ impl Report {
     /// Records an error. A setting that several listeners share is reported once.
     pub(super) fn reject(&mut self, error: ConfigError) {
         let text = error.to_string();
-        if self.errors.iter().all(|known| known.to_string() != text) {
+        if self
+            .errors
+            .iter()
+            .all(|existing| existing.to_string() != text)
+        {
             self.errors.push(error);
         }
     }
@@ -258,8 +262,8 @@ impl Report {
     /// Records that the setting `name` has no effect.
     pub(super) fn explain(&mut self, reason: &'static str, name: &str) {
         let mut groups = self.without_effect.iter_mut();
-        match groups.find(|(known, _)| *known == reason) {
-            Some((_, names)) if names.iter().any(|known| known == name) => {}
+        match groups.find(|(existing, _)| *existing == reason) {
+            Some((_, names)) if names.iter().any(|existing| existing == name) => {}
             Some((_, names)) => names.push(name.to_owned()),
             None => self.without_effect.push((reason, vec![name.to_owned()])),
         }
@@ -268,7 +272,7 @@ impl Report {
     /// Withdraws an earlier [`Self::explain`], because the setting `name` has an effect after all.
     pub(super) fn mark_used(&mut self, name: &str) {
         self.without_effect.retain_mut(|(_, names)| {
-            names.retain(|known| known != name);
+            names.retain(|existing| existing != name);
             !names.is_empty()
         });
     }
@@ -288,12 +292,12 @@ impl Report {
     /// Returns the warnings.
     ///
     /// # Errors
-    /// The only error, or [`ConfigError::Several`].
+    /// The only error, or [`ConfigError::Multiple`].
     pub(super) fn finish(mut self) -> Result<Vec<String>, ConfigError> {
         match self.errors.len() {
             0 => {}
             1 => return Err(self.errors.remove(0)),
-            _ => return Err(ConfigError::Several(self.errors)),
+            _ => return Err(ConfigError::Multiple(self.errors)),
         }
         if !self.ignored.is_empty() {
             let names = self.ignored.join(", ");

@@ -85,7 +85,7 @@ impl Config {
     /// Returns all configured stores, the cluster's own first.
     #[must_use]
     pub fn stores(&self) -> Vec<StoreConfig> {
-        let own = self.remote_url.clone().map(|url| StoreConfig {
+        let primary = self.remote_url.clone().map(|url| StoreConfig {
             name: None,
             url,
             endpoint: self.remote_endpoint.clone(),
@@ -94,7 +94,8 @@ impl Config {
             credentials: self.remote_credentials.clone(),
             encryption: self.remote_encryption.clone(),
         });
-        own.into_iter()
+        primary
+            .into_iter()
             .chain(self.remote_sources.stores.clone())
             .collect()
     }
@@ -155,14 +156,14 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
     if config.remote_disk_limit > 100 {
         report.reject(
             layer
-                .winner("remote.storage.disk.limit.percent")
+                .effective("remote.storage.disk.limit.percent")
                 .invalid("a number from 0 to 100"),
         );
     }
     if !OBJECT_BYTES.contains(&config.remote_object_bytes.0) {
         report.reject(
             layer
-                .winner("remote.storage.object.bytes")
+                .effective("remote.storage.object.bytes")
                 .invalid("a size from 1KiB to 64MiB"),
         );
     }
@@ -187,7 +188,7 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
         ),
     ] {
         if period.as_millis() == 0 {
-            report.reject(layer.winner(key).invalid("at least 1 millisecond"));
+            report.reject(layer.effective(key).invalid("at least 1 millisecond"));
         }
     }
     if !report.are_valid(&["remote.storage.url", "remote.storage.credentials"]) {
@@ -215,7 +216,7 @@ pub(super) fn resolve(config: &mut Config, layer: &Layer, report: &mut Report) {
         report.explain("tiered storage requires remote.storage.url", SYSTEM_ENABLE);
     }
     for key in ["endpoint", "region", "ca.file", "credentials", "encryption"] {
-        let configured = layer.winner(&format!("remote.storage.{key}"));
+        let configured = layer.effective(&format!("remote.storage.{key}"));
         if !is_none(&configured.text) {
             report.reject(configured.rejected("it requires remote.storage.url"));
         }
@@ -440,11 +441,11 @@ mod tests {
 
     #[test]
     fn each_store_has_its_own_options() {
-        let all = stores("url=FILE:///a/ sources=b=s3://b/p?credentials=file:/k&endpoint=http://[::1]:1/,c=file:///c").unwrap();
-        let urls: Vec<_> = all.iter().map(|it| &*it.url.0).collect();
+        let parsed = stores("url=FILE:///a/ sources=b=s3://b/p?credentials=file:/k&endpoint=http://[::1]:1/,c=file:///c").unwrap();
+        let urls: Vec<_> = parsed.iter().map(|it| &*it.url.0).collect();
         assert_eq!(urls, ["file:///a", "s3://b/p", "file:///c"]);
         assert_eq!(
-            [all[1].endpoint.text(), all[1].credentials.text()],
+            [parsed[1].endpoint.text(), parsed[1].credentials.text()],
             ["http://[::1]:1", "file:/k"]
         );
     }

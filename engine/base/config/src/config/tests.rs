@@ -83,8 +83,8 @@ fn dirty_ratio_and_compaction_lags_are_validated() {
     let config = toml("log.cleaner.min.cleanable.ratio = 0.25").unwrap();
     let ratio = config.build().unwrap().config.topic_defaults();
     assert_eq!(ratio.min_cleanable_dirty_ratio.to_string(), "0.25");
-    let crossed = "log.cleaner.min.compaction.lag.ms = 2\nlog.cleaner.max.compaction.lag.ms = 1";
-    let rejected = toml(crossed).unwrap().build().unwrap_err().to_string();
+    let inverted = "log.cleaner.min.compaction.lag.ms = 2\nlog.cleaner.max.compaction.lag.ms = 1";
+    let rejected = toml(inverted).unwrap().build().unwrap_err().to_string();
     assert!(rejected.contains("is above"), "{rejected}");
 }
 
@@ -123,8 +123,8 @@ fn the_printed_configuration_is_a_configuration_file() {
         num.io.threads = 8";
     let layers = toml(text).unwrap();
     let effective = layers.build().unwrap();
-    let again = toml(&effective.to_toml()).unwrap().build().unwrap();
-    assert_eq!(again.config, effective.config);
+    let reloaded = toml(&effective.to_toml()).unwrap().build().unwrap();
+    assert_eq!(reloaded.config, effective.config);
 }
 
 #[test]
@@ -197,11 +197,11 @@ fn an_invalid_value_reports_key_source_and_valid_values() {
         assert!(!error.contains("{port}"), "{error}");
     }
     assert!(error("advertised.quic", "x").contains("example.com:9644"));
-    let one = Layers::default()
+    let key_only = Layers::default()
         .flag("tls.key.file", "key.pem")
         .unwrap()
         .build();
-    assert!(matches!(one, Err(ConfigError::Conflict(_))));
+    assert!(matches!(key_only, Err(ConfigError::Conflict(_))));
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_missing_or_huge_file_is_rejected() {
 
 #[test]
 fn value_syntax_is_the_same_in_all_sources() {
-    let spelled = [
+    let spellings = [
         ("log.segment.bytes", "1GB", "1073741824"),
         ("shard.memory.bytes", " 512 m ", "536870912"),
         ("log.retention.ms", "7 days", "604800000"),
@@ -258,11 +258,11 @@ fn value_syntax_is_the_same_in_all_sources() {
         ),
         ("log.level", "warning", "warning"),
     ];
-    for (key, text, value) in spelled {
+    for (key, text, value) in spellings {
         let quoted = format!("{key} = \"{text}\"");
         let bare = format!("{key}={text}");
         let variable = format!("MILLRACE_{}", key.to_uppercase().replace('.', "_"));
-        let places = [
+        let sources = [
             toml(&quoted),
             toml(&bare),
             Layers::default().toml(&bare, Path::new("server.properties")),
@@ -271,7 +271,7 @@ fn value_syntax_is_the_same_in_all_sources() {
             Ok(Layers::default().environment([(variable, text.to_owned())])),
             Layers::default().flag(key, text),
         ];
-        for layers in places {
+        for layers in sources {
             let config = layers.unwrap().build().unwrap().config;
             let entries = config.entries();
             let entry = entries.iter().find(|entry| entry.name == key).unwrap();
@@ -325,11 +325,17 @@ fn a_kafka_properties_file_is_a_valid_configuration() {
 #[test]
 fn aliases_follow_kafka_precedence_and_the_last_source_wins() {
     let retention = |layers: Layers| layers.build().unwrap().config.log_retention;
-    let all = "log.retention.hours = 1\nlog.retention.ms = 5\nlog.retention.minutes = 1";
-    assert_eq!(retention(toml(all).unwrap()), Unlimited::Limit(Age(5)));
+    let all_units = "log.retention.hours = 1\nlog.retention.ms = 5\nlog.retention.minutes = 1";
+    assert_eq!(
+        retention(toml(all_units).unwrap()),
+        Unlimited::Limit(Age(5))
+    );
     let two = "log.retention.minutes = 1\nlog.retention.hours = 1";
     assert_eq!(retention(toml(two).unwrap()), Unlimited::Limit(Age(60_000)));
-    let flags = toml(all).unwrap().flag("log.retention.hours", "2").unwrap();
+    let flags = toml(all_units)
+        .unwrap()
+        .flag("log.retention.hours", "2")
+        .unwrap();
     assert_eq!(retention(flags), Unlimited::Limit(Age(7_200_000)));
 }
 
@@ -382,7 +388,7 @@ fn an_empty_file_is_reported() {
 }
 
 /// The additional settings in Kafka 3's `config/server.properties`.
-const OF_OLDER_RELEASES: &str = "broker.id=1
+const KAFKA_3_PROPERTIES: &str = "broker.id=1
 socket.send.buffer.bytes=102400
 num.recovery.threads.per.data.dir=1
 offsets.topic.replication.factor=1
@@ -396,7 +402,7 @@ group.initial.rebalance.delay.ms=0
 #[test]
 fn a_kafka_properties_file_may_have_any_name_and_come_from_any_editor() {
     let dir = tempfile::tempdir().unwrap();
-    let lines = SERVER_PROPERTIES.lines().chain(OF_OLDER_RELEASES.lines());
+    let lines = SERVER_PROPERTIES.lines().chain(KAFKA_3_PROPERTIES.lines());
     let lines = lines.filter(|line| !line.starts_with("node.id"));
     let text: String = lines.map(|line| format!("{line} \t\r\n")).collect();
     for name in ["server.properties", "millrace.toml"] {

@@ -85,8 +85,8 @@ mod tests {
     fn topics_have_partitions_replicas_and_an_optional_policy() {
         let topics = BootstrapTopics::parse("orders:3:1, users:1:2:compact,").unwrap();
         assert_eq!(topics.text(), "orders:3:1,users:1:2:compact");
-        for wrong in ["orders", "orders:0:1", "a b:1:1", ":1:1", "a:1:1:keep"] {
-            assert!(BootstrapTopics::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["orders", "orders:0:1", "a b:1:1", ":1:1", "a:1:1:keep"] {
+            assert!(BootstrapTopics::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -59,7 +59,7 @@ pub enum MemorySize {
     /// The size follows the free memory.
     Auto,
     /// Like `Auto`, but with a lower minimum imposed by the memory limit.
-    AutoFrom(ByteSize),
+    AutoWithMinimum(ByteSize),
     /// A fixed size.
     Bytes(ByteSize),
 }
@@ -70,10 +70,10 @@ impl MemorySize {
 
     /// Returns the fixed size, or the per-shard minimum for [`MemorySize::Auto`].
     #[must_use]
-    pub const fn at_least(self) -> ByteSize {
+    pub const fn min_bytes(self) -> ByteSize {
         match self {
             Self::Auto => Self::MIN_AUTO_BYTES,
-            Self::AutoFrom(bytes) | Self::Bytes(bytes) => bytes,
+            Self::AutoWithMinimum(bytes) | Self::Bytes(bytes) => bytes,
         }
     }
 
@@ -95,7 +95,7 @@ impl Setting for MemorySize {
 
     fn text(&self) -> String {
         match self {
-            Self::Auto | Self::AutoFrom(_) => "auto".to_owned(),
+            Self::Auto | Self::AutoWithMinimum(_) => "auto".to_owned(),
             Self::Bytes(bytes) => bytes.text(),
         }
     }

@@ -11,7 +11,7 @@ use super::keys::Key;
 use super::sourced::{Origin, SourcedValue};
 use super::{images, jaas, older_kafka, properties};
 
-const OWN_PREFIX: &str = "MILLRACE_";
+const MILLRACE_PREFIX: &str = "MILLRACE_";
 const KAFKA_PREFIX: &str = "KAFKA_";
 pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
@@ -61,13 +61,13 @@ impl Key {
 
 /// Returns the `MILLRACE_` variable that sets a key.
 pub(super) fn variable_of(key: &str) -> String {
-    format!("{OWN_PREFIX}{}", key.replace('.', "_").to_uppercase())
+    format!("{MILLRACE_PREFIX}{}", key.replace('.', "_").to_uppercase())
 }
 
 /// Returns the settings in `MILLRACE_` variables.
-pub(super) fn own(all: &BTreeMap<String, String>) -> Vec<SourcedValue> {
+pub(super) fn millrace_settings(environment: &BTreeMap<String, String>) -> Vec<SourcedValue> {
     let setting = |(variable, text): (&String, &String)| {
-        let name = variable.strip_prefix(OWN_PREFIX)?;
+        let name = variable.strip_prefix(MILLRACE_PREFIX)?;
         // The broker's variables are uppercase, so a name with lowercase letters is not converted.
         let name = match name.contains(char::is_lowercase) {
             true => name.to_owned(),
@@ -75,15 +75,15 @@ pub(super) fn own(all: &BTreeMap<String, String>) -> Vec<SourcedValue> {
         };
         let source = Source::Environment(variable.clone());
         let is_other = OTHER_VARIABLES.contains(&variable.as_str());
-        (!is_other).then(|| SourcedValue::new(&name, text, source, Origin::OwnVariable))
+        (!is_other).then(|| SourcedValue::new(&name, text, source, Origin::MillraceVariable))
     };
-    all.iter().filter_map(setting).collect()
+    environment.iter().filter_map(setting).collect()
 }
 
 /// Returns the settings in `KAFKA_` variables. Those with `KAFKA_CFG_` come last, so that they take
 /// precedence.
-pub(super) fn of_kafka(all: &BTreeMap<String, String>) -> Vec<SourcedValue> {
-    let mut variables: Vec<_> = all.iter().collect();
+pub(super) fn of_kafka(environment: &BTreeMap<String, String>) -> Vec<SourcedValue> {
+    let mut variables: Vec<_> = environment.iter().collect();
     variables.sort_by_key(|(variable, _)| variable.starts_with(BITNAMI_PREFIX));
     let setting = |(variable, text): (&String, &String)| {
         let name = variable.strip_prefix(BITNAMI_PREFIX);
@@ -110,7 +110,7 @@ pub(super) fn protective_variable(line: &SourcedValue) -> Option<String> {
         name => (name, line.text.as_str()),
     };
     let variable = variable.trim_matches(['"', '\'', ' ']).to_ascii_uppercase();
-    let prefixes = [BITNAMI_PREFIX, KAFKA_PREFIX, OWN_PREFIX];
+    let prefixes = [BITNAMI_PREFIX, KAFKA_PREFIX, MILLRACE_PREFIX];
     let name = property_name(
         prefixes
             .into_iter()

@@ -82,7 +82,7 @@ struct OnlineDirectory {
 impl<'a> Discovery<'a> {
     /// Locks and reads the directories. Returns `None` if the broker has only ever had the one at
     /// `path`, which the caller has locked.
-    pub(super) fn of(
+    pub(super) fn discover(
         path: &Path,
         meta: &Meta,
         settings: &'a DirectorySettings<'a>,
@@ -196,16 +196,18 @@ impl<'a> Discovery<'a> {
             match result
                 .unwrap_or_else(|_| Err(io_error("read", &path)(io::ErrorKind::TimedOut.into())))
             {
-                Ok(Some(found)) if found.logs.is_none() && self.table.has_partitions(found.id) => {
+                Ok(Some(directory))
+                    if directory.logs.is_none() && self.table.has_partitions(directory.id) =>
+                {
                     let error =
                         io_error("list", &path.join(LOGS_DIR))(io::ErrorKind::NotFound.into());
                     self.unavailable.push((path, Some(error)));
                 }
-                Ok(Some(found)) => self.online.push(found),
+                Ok(Some(directory)) => self.online.push(directory),
                 Ok(None) => self.unavailable.push((path, None)),
                 Err(
                     error @ (DataDirError::Io { .. }
-                    | DataDirError::Damaged { .. }
+                    | DataDirError::Corrupt { .. }
                     | DataDirError::Foreign { .. }),
                 ) if self.is_known(&path) => self.unavailable.push((path, Some(error))),
                 Err(error) => return Err(error),
@@ -267,7 +269,7 @@ impl<'a> Discovery<'a> {
             .metadata_id
             .filter(|id| *id != first.id && !is_replaced(*id))
         {
-            let remedy = match self.settings.has_peers {
+            let hint = match self.settings.has_peers {
                 true => format!("set lost.log.dirs={id} if it is lost"),
                 false => "restore it from a backup, and keep the other directories as they are"
                     .to_owned(),
@@ -276,7 +278,7 @@ impl<'a> Discovery<'a> {
             return mismatch(
                 path,
                 format!(
-                    "belongs to a metadata directory that is not at {expected}; mount that disk, or {remedy}"
+                    "belongs to a metadata directory that is not at {expected}; mount that disk, or {hint}"
                 ),
             );
         }
@@ -300,14 +302,17 @@ impl<'a> Discovery<'a> {
     /// Adds the logs that were found to the table. Returns the superseded copies, each with the
     /// index of its directory.
     fn record_logs(&mut self) -> Result<Vec<(usize, LogId)>, DataDirError> {
-        let mut found: BTreeMap<LogId, Vec<(usize, LogId)>> = BTreeMap::new();
+        let mut log_copies: BTreeMap<LogId, Vec<(usize, LogId)>> = BTreeMap::new();
         for (index, directory) in self.online.iter().enumerate() {
             for log in directory.logs.iter().flatten() {
-                found.entry(log.parent()).or_default().push((index, *log));
+                log_copies
+                    .entry(log.parent())
+                    .or_default()
+                    .push((index, *log));
             }
         }
         let mut stale = Vec::new();
-        for (partition, copies) in found {
+        for (partition, copies) in log_copies {
             let recorded = self.table.partitions.get(&partition).copied();
             let is_recorded =
                 |(index, _): &(usize, LogId)| Some(self.online[*index].id) == recorded;
@@ -444,8 +449,9 @@ impl<'a> Discovery<'a> {
 
     /// Returns whether an empty path could be the mount point of a directory that is still needed.
     fn may_be_missing_directory(&self, path: &Path) -> bool {
-        self.missing().any(|(id, known)| {
-            !self.settings.lost.contains(&id) && (known == path || self.table.has_partitions(id))
+        self.missing().any(|(id, recorded_path)| {
+            !self.settings.lost.contains(&id)
+                && (recorded_path == path || self.table.has_partitions(id))
         })
     }
 

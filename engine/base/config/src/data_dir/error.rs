@@ -22,7 +22,7 @@ pub enum DataDirError {
         source: io::Error,
     },
     /// Another broker holds the lock.
-    #[error("data directory {path} is in use by another broker{}", process(.pid))]
+    #[error("data directory {path} is in use by another broker{}", process_suffix(.pid))]
     InUse {
         /// The directory.
         path: PathBuf,
@@ -71,7 +71,7 @@ pub enum DataDirError {
     },
     /// `meta.properties` is corrupt.
     #[error("{path} is damaged: {reason}; restore it from a copy")]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// A description of the corruption.
@@ -97,10 +97,10 @@ pub enum DataDirError {
     },
     /// The start epoch has reached its maximum.
     #[error("the data directory has been opened 4294967295 times and has no epochs left")]
-    EpochsSpent,
+    EpochsExhausted,
 }
 
-fn process(pid: &Option<u32>) -> String {
+fn process_suffix(pid: &Option<u32>) -> String {
     pid.map_or_else(String::new, |pid| format!(" (process {pid})"))
 }
 

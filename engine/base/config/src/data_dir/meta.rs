@@ -23,7 +23,7 @@ pub(super) const MAX_META_LEN: u64 = 4096;
 
 /// Entries allowed in an unused directory: the lock, the leftover of an interrupted first start,
 /// and `lost+found`.
-const NAMES_OF_AN_UNUSED_DIRECTORY: [&str; 3] = [LOCK, NEW_META, "lost+found"];
+const UNUSED_DIRECTORY_ENTRIES: [&str; 3] = [LOCK, NEW_META, "lost+found"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Meta {
@@ -58,7 +58,7 @@ impl Meta {
     }
 
     pub(super) fn from_text(text: &str, path: &Path) -> Result<Self, DataDirError> {
-        let damaged = |reason: String| DataDirError::Damaged {
+        let damaged = |reason: String| DataDirError::Corrupt {
             path: path.to_owned(),
             reason,
         };
@@ -107,7 +107,10 @@ pub(super) fn next_start(
 ) -> Result<Meta, DataDirError> {
     match stored {
         Some(meta) => {
-            let epoch = meta.epoch.checked_add(1).ok_or(DataDirError::EpochsSpent)?;
+            let epoch = meta
+                .epoch
+                .checked_add(1)
+                .ok_or(DataDirError::EpochsExhausted)?;
             Ok(Meta { epoch, ..meta })
         }
         None => {
@@ -189,7 +192,7 @@ fn check_unused(directory: &Path) -> Result<(), DataDirError> {
     for entry in fs::read_dir(directory).map_err(io_error("list", directory))? {
         let name = entry.map_err(io_error("list", directory))?.file_name();
         let name = name.to_string_lossy();
-        if !name.starts_with('.') && !NAMES_OF_AN_UNUSED_DIRECTORY.contains(&name.as_ref()) {
+        if !name.starts_with('.') && !UNUSED_DIRECTORY_ENTRIES.contains(&name.as_ref()) {
             let found = name.into_owned();
             return Err(DataDirError::Foreign {
                 path: directory.to_owned(),

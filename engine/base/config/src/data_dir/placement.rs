@@ -19,7 +19,7 @@ use super::{DataDirError, DirectoryIndex, DirectoryState};
 const MAX_PREFERENCES: usize = 100_000;
 
 /// A directory with less than its size divided by this free gets partitions only as a last resort.
-const SHORT_PART: u64 = 20;
+const LOW_SPACE_DIVISOR: u64 = 20;
 
 /// A broker's data directories and its placement table.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct DirectorySet {
     directories: Vec<Arc<DirectoryState>>,
     placement: Mutex<Placement>,
     /// Held while the file is written.
-    saving: Mutex<()>,
+    save_lock: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -63,14 +63,14 @@ impl DirectorySet {
     }
 
     pub(super) fn new(mut directories: Vec<DirectoryState>, table: &Table) -> Self {
-        let is_several = directories.len() > 1;
+        let has_multiple = directories.len() > 1;
         let mut placement = Placement {
             counts: vec![0; directories.len()],
             is_rebuilt: table.is_rebuilt,
             ..Placement::default()
         };
         for (index, directory) in (0..).zip(&mut directories) {
-            (directory.index, directory.is_probed) = (DirectoryIndex(index), is_several);
+            (directory.index, directory.is_probed) = (DirectoryIndex(index), has_multiple);
             for (log, _) in table
                 .partitions
                 .iter()
@@ -83,7 +83,7 @@ impl DirectorySet {
         Self {
             directories: directories.into_iter().map(Arc::new).collect(),
             placement: Mutex::new(placement),
-            saving: Mutex::default(),
+            save_lock: Mutex::default(),
         }
     }
 
@@ -139,7 +139,10 @@ impl DirectorySet {
     /// # Errors
     /// The file cannot be replaced. The changes may or may not be durable.
     pub fn save(&self) -> Result<(), DataDirError> {
-        let _alone = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self
+            .save_lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let placement = self.placement();
         if placement.saved == placement.changes {
             return Ok(());
@@ -176,13 +179,13 @@ impl DirectorySet {
     }
 
     /// Returns whether there is more than one directory.
-    pub fn is_several(&self) -> bool {
+    pub fn has_multiple(&self) -> bool {
         self.directories.len() > 1
     }
 
     /// Returns the directory of a log, if its partition is placed.
     pub fn directory_of(&self, log: LogId) -> Option<DirectoryIndex> {
-        match self.is_several() {
+        match self.has_multiple() {
             true => Some(self.placement().entries.get(&log.parent())?.directory),
             false => Some(DirectoryIndex::METADATA),
         }
@@ -190,7 +193,7 @@ impl DirectorySet {
 
     /// Returns whether a log's directory is durably recorded.
     pub fn is_durable(&self, log: LogId) -> bool {
-        !self.is_several() || {
+        !self.has_multiple() || {
             let placement = self.placement();
             placement
                 .entries
@@ -230,7 +233,7 @@ impl DirectorySet {
             .filter(|it| it.holds_logs && (it.id.is_some() || !self.is_stored()));
         let rank = |it: &Arc<DirectoryState>| {
             let space = it.space();
-            let is_short = space.is_some_and(|it| it.usable < it.total / SHORT_PART);
+            let is_short = space.is_some_and(|it| it.usable < it.total / LOW_SPACE_DIVISOR);
             let drawbacks = [
                 it.failure().is_some(),
                 it.is_cordoned(),

@@ -165,7 +165,7 @@ impl DirectoryState {
     }
 
     /// Returns whether the directory is healthy and open to new replicas.
-    pub fn takes_replicas(&self) -> bool {
+    pub fn accepts_replicas(&self) -> bool {
         self.holds_logs && self.failure().is_none() && self.fault().is_none() && !self.is_cordoned()
     }
 

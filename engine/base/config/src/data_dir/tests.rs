@@ -41,34 +41,38 @@ fn each_start_has_a_new_epoch_and_detects_an_unclean_shutdown() {
 fn a_clean_shutdown_reports_its_epoch_once() {
     let dir = tempfile::tempdir().unwrap();
     let first = DataDir::open(dir.path(), NODE).unwrap();
-    assert_eq!(first.clean_from(), Some(NO_LOGS));
+    assert_eq!(first.previous_broker_epoch(), Some(NO_LOGS));
     fs::create_dir_all(dir.path().join("logs/of-a-partition")).unwrap();
     first.mark_clean_of(BrokerEpoch(42)).unwrap();
     drop(first);
     let second = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!(second.last_shutdown(), LastShutdown::Clean);
-    assert_eq!(second.clean_from(), Some(BrokerEpoch(42)));
+    assert_eq!(second.previous_broker_epoch(), Some(BrokerEpoch(42)));
     drop(second);
     let third = DataDir::open(dir.path(), NODE).unwrap();
-    assert_eq!(third.clean_from(), None);
+    assert_eq!(third.previous_broker_epoch(), None);
     third.mark_clean().unwrap();
     drop(third);
     let fourth = DataDir::open(dir.path(), NODE).unwrap();
     assert_eq!(fourth.last_shutdown(), LastShutdown::Clean);
-    assert_eq!(fourth.clean_from(), None);
+    assert_eq!(fourth.previous_broker_epoch(), None);
     fourth.mark_clean_of(BrokerEpoch(43)).unwrap();
     drop(fourth);
     fs::remove_dir_all(dir.path().join("logs")).unwrap();
     let emptied = DataDir::open(dir.path(), NODE).unwrap();
-    assert_eq!(emptied.clean_from(), Some(NO_LOGS), "what it lost counts");
+    assert_eq!(
+        emptied.previous_broker_epoch(),
+        Some(NO_LOGS),
+        "what it lost counts"
+    );
 }
 
 #[test]
 fn a_directory_of_another_cluster_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let ours = ClusterId([1; 16]);
-    let first = DataDir::open_in(dir.path(), NODE, Some(ours)).unwrap();
-    assert_eq!(first.cluster_id(), ours.to_string());
+    let cluster_id = ClusterId([1; 16]);
+    let first = DataDir::open_in(dir.path(), NODE, Some(cluster_id)).unwrap();
+    assert_eq!(first.cluster_id(), cluster_id.to_string());
     drop(first);
     let other = DataDir::open_in(dir.path(), NODE, Some(ClusterId([2; 16]))).unwrap_err();
     assert!(matches!(other, DataDirError::Cluster { .. }), "{other}");
@@ -83,7 +87,7 @@ fn a_directory_of_another_cluster_is_rejected() {
 fn a_directory_in_use_names_the_process() {
     let dir = tempfile::tempdir().unwrap();
     DataDir::probe(dir.path()).unwrap();
-    let held = DataDir::open(dir.path(), NODE).unwrap();
+    let locked = DataDir::open(dir.path(), NODE).unwrap();
     let rejected = DataDir::open(dir.path(), NODE).unwrap_err();
     let pid = std::process::id();
     assert!(
@@ -94,7 +98,7 @@ fn a_directory_in_use_names_the_process() {
         DataDir::probe(dir.path()),
         Err(DataDirError::InUse { .. })
     ));
-    drop(held);
+    drop(locked);
     DataDir::probe(dir.path()).unwrap();
 }
 
@@ -107,34 +111,34 @@ fn foreign_files_are_not_modified() {
 }
 
 #[test]
-fn a_damaged_foreign_or_later_meta_file_is_rejected() {
+fn a_corrupt_foreign_or_newer_meta_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     drop(DataDir::open(dir.path(), NODE).unwrap());
     let path = dir.path().join(META);
     let text = fs::read_to_string(&path).unwrap();
     fs::remove_file(dir.path().join(meta::META_COPY)).unwrap();
-    let with = |from: &str, to: &str| {
+    let open_with = |from: &str, to: &str| {
         fs::write(&path, text.replace(from, to)).unwrap();
         DataDir::open(dir.path(), NODE).unwrap_err()
     };
     assert!(matches!(
-        with("start.epoch=1", "start.epoch=0"),
-        DataDirError::Damaged { .. }
+        open_with("start.epoch=1", "start.epoch=0"),
+        DataDirError::Corrupt { .. }
     ));
     assert!(matches!(
-        with("start.epoch=1\n", ""),
-        DataDirError::Damaged { .. }
+        open_with("start.epoch=1\n", ""),
+        DataDirError::Corrupt { .. }
     ));
     assert!(matches!(
-        with("version=1", "version=9"),
-        DataDirError::Damaged { .. }
+        open_with("version=1", "version=9"),
+        DataDirError::Corrupt { .. }
     ));
-    let later = Meta {
+    let newer = Meta {
         version: 9,
         ..Meta::from_text(&text, &path).unwrap()
     };
     assert!(matches!(
-        with(&text, &later.to_text()),
+        open_with(&text, &newer.to_text()),
         DataDirError::Version { version: 9, .. }
     ));
     fs::write(&path, text).unwrap();

@@ -13,7 +13,7 @@ use super::layout::{
 use super::meta::{META, Meta, write_meta};
 
 /// Serializes updates of `meta.properties` by different shards.
-static CHANGING: Mutex<()> = Mutex::new(());
+static META_LOCK: Mutex<()> = Mutex::new(());
 
 /// Durably raises the layout version of this process's data directory so that logs may contain
 /// transactions. Does nothing if the version is already high enough.
@@ -69,7 +69,7 @@ pub fn admit_mirrors(directory: &Path) -> Result<(), DataDirError> {
 }
 
 fn raise_layout(directory: &Path, version: u32) -> Result<(), DataDirError> {
-    let _alone = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = META_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let path = directory.join(META);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,

@@ -36,11 +36,11 @@ impl MountTable {
             // A directory that is bound to itself needs no disk.
             let needs_disk = point.starts_with('/') && Path::new(source) != Path::new(point);
             let (kind, options) = (fields.next(), fields.next().unwrap_or_default());
-            let has = |option| options.split(',').any(|it| it == option);
+            let has_option = |option| options.split(',').any(|it| it == option);
             // Cloud images list a scratch disk at /mnt even on machines that have none.
             let is_optional = matches!(kind, Some("swap" | "ignore"))
-                || has("noauto") && !has("x-systemd.automount")
-                || point == "/mnt" && has("comment=cloudconfig");
+                || has_option("noauto") && !has_option("x-systemd.automount")
+                || point == "/mnt" && has_option("comment=cloudconfig");
             (needs_disk && !is_optional && !source.starts_with('#')).then(|| unescape(point).into())
         };
         Self {
@@ -52,8 +52,8 @@ impl MountTable {
     /// Returns the mount point that should contain `directory` but has nothing mounted. The
     /// directory does not have to exist.
     pub(crate) fn missing_mount(&self, directory: &Path) -> Option<&Path> {
-        let given = std::path::absolute(directory).ok()?;
-        let directory = resolve(&given);
+        let absolute = std::path::absolute(directory).ok()?;
+        let directory = resolve(&absolute);
         let containing = || {
             self.mounted
                 .iter()
@@ -66,7 +66,7 @@ impl MountTable {
             .iter()
             .map(PathBuf::as_path)
             // Other mount points are not resolved, because their disks may hang.
-            .filter(|point| given.starts_with(point) || directory.starts_with(point))
+            .filter(|point| absolute.starts_with(point) || directory.starts_with(point))
             .find(|point| {
                 let point = resolve(point);
                 directory.starts_with(&point) && !actual.point.starts_with(&point)
@@ -103,7 +103,7 @@ impl Mount {
         };
         let options = options
             .split(',')
-            .chain(of_block.iter().flat_map(|all| all.split(',')));
+            .chain(of_block.iter().flat_map(|list| list.split(',')));
         Some(Self {
             point: PathBuf::from(unescape(point)),
             root: PathBuf::from(unescape(root)),
@@ -115,16 +115,16 @@ impl Mount {
 
     /// Returns whether the mount has this option.
     pub(crate) fn has(&self, option: &str) -> bool {
-        self.options.iter().any(|known| known == option)
+        self.options.iter().any(|candidate| candidate == option)
     }
 
     /// Returns whether this mount only repeats a directory of `outer` at the same path, as
     /// systemd's `ReadWritePaths` does. A nested Btrfs subvolume is a mount in its own right.
     fn repeats(&self, outer: &Self) -> bool {
-        let below = self.point.strip_prefix(&outer.point);
+        let relative = self.point.strip_prefix(&outer.point);
         self.device == outer.device
             && self.point != outer.point
-            && below.is_ok_and(|below| outer.root.join(below) == self.root)
+            && relative.is_ok_and(|relative| outer.root.join(relative) == self.root)
             && !self.has(&format!("subvol={}", self.root.display()))
     }
 }
@@ -145,9 +145,9 @@ fn unescape(text: &str) -> String {
 
 /// Resolves the symbolic links in the part of a path that exists.
 fn resolve(path: &Path) -> PathBuf {
-    let through = |it: &Path| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?));
+    let resolve_via = |it: &Path| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?));
     path.ancestors()
-        .find_map(through)
+        .find_map(resolve_via)
         .unwrap_or_else(|| path.to_owned())
 }
 

@@ -222,17 +222,17 @@ impl Crash {
         ));
         let frames = self.frames[..self.frame_count.load(SeqCst)].iter();
         let frames = frames.map(|it| it.load(SeqCst)).filter(|&it| it != 0);
-        let all = fmt::from_fn(|f| {
+        let all_frames = fmt::from_fn(|f| {
             frames
                 .clone()
                 .try_for_each(|it| write!(f, " {}", Address(it)))
         });
-        format.log(format_args!("backtrace:{all}"));
+        format.log(format_args!("backtrace:{all_frames}"));
         // Loading the debug information of a system library can take longer than the deadline.
-        let own = frames
+        let executable_frames = frames
             .enumerate()
             .filter(|(_, it)| executable_code().contains(it));
-        for (index, address) in own {
+        for (index, address) in executable_frames {
             backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
                 let Some(name) = symbol.name() else { return };
                 let source = fmt::from_fn(|f| match (symbol.filename(), symbol.lineno()) {
@@ -278,7 +278,7 @@ impl Format {
         let mut line = Line {
             bytes: [0; MAX_LINE_LEN],
             len: 0,
-            escapes: false,
+            escapes_json: false,
         };
         // The only error is a full line.
         let _ = match self {
@@ -288,7 +288,7 @@ impl Format {
                 r#"{{"timestamp":"{time}","level":"ERROR","target":"{target}","fields":{{"message":""#
             ),
         };
-        line.escapes = matches!(self, Self::Json);
+        line.escapes_json = matches!(self, Self::Json);
         let _ = line.write_fmt(message);
         line.push(match self {
             Self::Text => "\n",
@@ -304,7 +304,7 @@ struct Line {
     bytes: [u8; MAX_LINE_LEN],
     len: usize,
     /// Whether text is written into a JSON string.
-    escapes: bool,
+    escapes_json: bool,
 }
 
 impl Line {
@@ -323,7 +323,7 @@ impl fmt::Write for Line {
             if self.len + Self::RESERVE > MAX_LINE_LEN {
                 return Err(fmt::Error);
             }
-            if self.escapes && matches!(character, '"' | '\\') {
+            if self.escapes_json && matches!(character, '"' | '\\') {
                 self.push("\\");
             }
             self.push(character.encode_utf8(&mut [0; 4]));

@@ -29,7 +29,7 @@ pub enum SignalAction {
 
 /// A second signal within this time is a duplicate: `timeout` and terminals signal both the process
 /// and its group.
-const ECHO: Duration = Duration::from_millis(200);
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(200);
 
 /// The set of blocked signals. Must be created before any other thread is spawned.
 pub struct Signals {
@@ -85,7 +85,7 @@ impl Signals {
             let second = loop {
                 let signal = self.wait();
                 // Closing the terminal must not abort a clean shutdown.
-                if signal != libc::SIGHUP && requested_at.elapsed() > ECHO {
+                if signal != libc::SIGHUP && requested_at.elapsed() > DUPLICATE_WINDOW {
                     break signal;
                 }
             };

@@ -14,7 +14,7 @@ pub struct Host {
 impl Host {
     /// Returns the local host.
     #[must_use]
-    pub fn this() -> Self {
+    pub fn local() -> Self {
         Self::at("/")
     }
 
@@ -40,7 +40,7 @@ impl Host {
     }
 
     /// Returns the word in brackets, as in `always [madvise] never`.
-    pub(super) fn chosen(&self, path: &str) -> Option<String> {
+    pub(super) fn selected_option(&self, path: &str) -> Option<String> {
         let text = self.text(path)?;
         let (_, rest) = text.split_once('[')?;
         let (chosen, _) = rest.split_once(']')?;

@@ -15,16 +15,16 @@ const DIRTY_BACKGROUND_BYTES: u64 = 64 << 20;
 const DIRTY_BYTES: u64 = 256 << 20;
 
 /// The highest acceptable `vm.dirty_background_ratio`, in percent.
-const EARLY_WRITING: u64 = 5;
+const MAX_DIRTY_BACKGROUND_RATIO: u64 = 5;
 
 pub(super) fn check(host: &Host, config: &Config, checks: &mut Vec<Check>) {
-    checks.push(locked(host, config));
+    checks.push(locked_memory(host, config));
     checks.push(huge_pages(host));
     checks.push(swap(host));
-    checks.push(dirty(host, config));
+    checks.push(dirty_pages(host, config));
 }
 
-fn locked(host: &Host, config: &Config) -> Check {
+fn locked_memory(host: &Host, config: &Config) -> Check {
     let (name, purpose) = (
         "locked-memory",
         "rings and their buffers are pinned for the device",
@@ -38,7 +38,7 @@ fn locked(host: &Host, config: &Config) -> Check {
         u64::MAX => "unlimited".to_owned(),
         limit => format!("{} KiB", limit >> 10),
     };
-    Check::good(name, found, purpose)
+    Check::passing(name, found, purpose)
         .at_boot(BootSetting::limit("MEMLOCK", desired.max(PACKAGED_LOCKED)))
         .unless(
             limit >= desired,
@@ -55,14 +55,14 @@ fn huge_pages(host: &Host) -> Check {
         "disk buffers use huge pages, but with `always` any page fault can wait milliseconds for compaction",
     );
     let file = "/sys/kernel/mm/transparent_hugepage/enabled";
-    match host.chosen(file) {
+    match host.selected_option(file) {
         None => Check::unknown(name, "not supported by the kernel", purpose),
         Some(chosen) => {
             let check =
-                Check::good(name, &chosen, purpose).at_boot(BootSetting::sysfs(file, "madvise"));
+                Check::passing(name, &chosen, purpose).at_boot(BootSetting::sysfs(file, "madvise"));
             let fix = format!("echo madvise > {file}");
             match chosen.as_str() {
-                "always" => check.lacking(fix),
+                "always" => check.fail_with(fix),
                 "never" => check.needs_review(fix),
                 _ => check,
             }
@@ -78,11 +78,11 @@ fn swap(host: &Host) -> Check {
     let Some(table) = host.text("/proc/swaps") else {
         return Check::unknown(name, "/proc/swaps does not exist", purpose);
     };
-    let spaces = table.lines().skip(1).count();
+    let swap_areas = table.lines().skip(1).count();
     let swappiness = host.number("/proc/sys/vm/swappiness");
-    match (spaces, swappiness) {
-        (0, _) => Check::good(name, "none", purpose),
-        (_, Some(swappiness @ 0..=1)) => Check::good(
+    match (swap_areas, swappiness) {
+        (0, _) => Check::passing(name, "none", purpose),
+        (_, Some(swappiness @ 0..=1)) => Check::passing(
             name,
             format!("swap is enabled, with vm.swappiness {swappiness}"),
             purpose,
@@ -91,14 +91,14 @@ fn swap(host: &Host) -> Check {
         (_, swappiness) => {
             let swappiness = swappiness.map_or("unknown".to_owned(), |number| number.to_string());
             let found = format!("swap is enabled, with vm.swappiness {swappiness}");
-            Check::good(name, found, purpose)
-                .lacking("sysctl -w vm.swappiness=1, or swapoff -a")
+            Check::passing(name, found, purpose)
+                .fail_with("sysctl -w vm.swappiness=1, or swapoff -a")
                 .at_boot(BootSetting::sysctl("vm.swappiness", 1))
         }
     }
 }
 
-fn dirty(host: &Host, config: &Config) -> Check {
+fn dirty_pages(host: &Host, config: &Config) -> Check {
     let (name, purpose) = (
         "dirty-pages",
         "other processes' dirty pages are written back in bursts, which delay log writes",
@@ -110,7 +110,7 @@ fn dirty(host: &Host, config: &Config) -> Check {
         return Check::unknown(name, "not reported by the kernel", purpose);
     };
     if bytes > 0 {
-        let check = Check::good(
+        let check = Check::passing(
             name,
             format!("vm.dirty_background_bytes is {bytes}"),
             purpose,
@@ -121,12 +121,12 @@ fn dirty(host: &Host, config: &Config) -> Check {
             _ => check,
         };
     }
-    let check = Check::good(
+    let check = Check::passing(
         name,
         format!("vm.dirty_background_ratio is {ratio} %"),
         purpose,
     );
-    if ratio <= EARLY_WRITING {
+    if ratio <= MAX_DIRTY_BACKGROUND_RATIO {
         return check;
     }
     let check = check
@@ -139,7 +139,7 @@ fn dirty(host: &Host, config: &Config) -> Check {
         "sysctl -w vm.dirty_background_bytes={DIRTY_BACKGROUND_BYTES} -w vm.dirty_bytes={DIRTY_BYTES}"
     );
     match config.disk_mode {
-        DiskMode::Buffered => check.lacking(fix),
+        DiskMode::Buffered => check.fail_with(fix),
         // The log itself bypasses the page cache.
         DiskMode::Direct => check.needs_review(fix),
     }

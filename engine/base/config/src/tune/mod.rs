@@ -67,7 +67,7 @@ pub struct Check {
 
 impl Check {
     /// Creates a passing check.
-    fn good(name: &'static str, found: impl Into<String>, purpose: &'static str) -> Self {
+    fn passing(name: &'static str, found: impl Into<String>, purpose: &'static str) -> Self {
         Self {
             name,
             state: State::Good,
@@ -82,12 +82,12 @@ impl Check {
     fn unknown(name: &'static str, found: impl Into<String>, purpose: &'static str) -> Self {
         Self {
             state: State::Unknown,
-            ..Self::good(name, found, purpose)
+            ..Self::passing(name, found, purpose)
         }
     }
 
     /// Marks the check as failed, with a fix.
-    fn lacking(self, fix: impl Into<String>) -> Self {
+    fn fail_with(self, fix: impl Into<String>) -> Self {
         Self {
             state: State::Lacks,
             fix: Some(fix.into()),
@@ -110,9 +110,9 @@ impl Check {
         self
     }
 
-    /// Marks the check as failed unless `is_good`.
-    fn unless(self, is_good: bool, fix: impl Into<String>) -> Self {
-        if is_good { self } else { self.lacking(fix) }
+    /// Marks the check as failed unless `passes`.
+    fn unless(self, passes: bool, fix: impl Into<String>) -> Self {
+        if passes { self } else { self.fail_with(fix) }
     }
 }
 
@@ -128,21 +128,24 @@ pub struct Findings {
 impl Findings {
     /// Checks a host for a broker with this configuration.
     #[must_use]
-    pub fn of(host: &Host, config: &Config) -> Self {
+    pub fn for_host(host: &Host, config: &Config) -> Self {
         let mut checks = Vec::new();
         processor::check(host, config, &mut checks);
         memory::check(host, config, &mut checks);
         network::check(host, &mut checks);
         storage::check(host, config, &mut checks);
-        let fit = checks.iter().all(|check| check.state != State::Lacks);
-        Self { fit, checks }
+        let is_fit = checks.iter().all(|check| check.state != State::Lacks);
+        Self {
+            fit: is_fit,
+            checks,
+        }
     }
 
     /// Formats the results as text, failures first.
     #[must_use]
     pub fn text(&self) -> String {
         let mut out = String::new();
-        for (state, word) in [
+        for (state, label) in [
             (State::Lacks, "LACKS"),
             (State::Consider, "consider"),
             (State::Unknown, "unknown"),
@@ -156,17 +159,17 @@ impl Findings {
                     fix,
                     ..
                 } = check;
-                let _ = writeln!(out, "{word:<9}{name:<22}{found}");
+                let _ = writeln!(out, "{label:<9}{name:<22}{found}");
                 if let Some(fix) = fix {
                     let _ = writeln!(out, "{:9}for: {purpose}\n{:9}set: {fix}", "", "");
                 }
             }
         }
-        let lacking = self
+        let failed = self
             .checks
             .iter()
             .filter(|check| check.state == State::Lacks);
-        let _ = match lacking.count() {
+        let _ = match failed.count() {
             0 => writeln!(out, "no problems found"),
             count => writeln!(
                 out,

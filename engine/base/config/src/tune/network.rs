@@ -4,7 +4,7 @@ use super::{BootSetting, Check, Host};
 
 /// The same recommendation as in [`crate::checks`]: smaller buffers drop datagrams when a core is
 /// busy for a few milliseconds.
-const WANTED_SOCKET_BUFFER: u64 = 4 << 20;
+const RECOMMENDED_SOCKET_BUFFER: u64 = 4 << 20;
 
 /// The first kernel versions with UDP segmentation offload (GSO) and receive offload (GRO).
 const GSO_SINCE: (u32, u32) = (4, 18);
@@ -12,7 +12,7 @@ const GRO_SINCE: (u32, u32) = (5, 0);
 
 /// Recommended `netdev_max_backlog`, the queue of datagrams between the network card and the
 /// socket.
-const WANTED_BACKLOG: u64 = 4096;
+const RECOMMENDED_BACKLOG: u64 = 4096;
 
 pub(super) fn check(host: &Host, checks: &mut Vec<Check>) {
     checks.push(buffer(host, "udp-receive-buffer", "rmem_max"));
@@ -28,12 +28,15 @@ fn buffer(host: &Host, name: &'static str, key: &str) -> Check {
     let Some(bytes) = host.number(&format!("/proc/sys/net/core/{key}")) else {
         return Check::unknown(name, "not reported by the kernel", purpose);
     };
-    let check = Check::good(name, format!("net.core.{key} is {bytes}"), purpose).at_boot(
-        BootSetting::sysctl(&format!("net.core.{key}"), bytes.max(WANTED_SOCKET_BUFFER)),
+    let check = Check::passing(name, format!("net.core.{key} is {bytes}"), purpose).at_boot(
+        BootSetting::sysctl(
+            &format!("net.core.{key}"),
+            bytes.max(RECOMMENDED_SOCKET_BUFFER),
+        ),
     );
     check.unless(
-        bytes >= WANTED_SOCKET_BUFFER,
-        format!("sysctl -w net.core.{key}={WANTED_SOCKET_BUFFER}"),
+        bytes >= RECOMMENDED_SOCKET_BUFFER,
+        format!("sysctl -w net.core.{key}={RECOMMENDED_SOCKET_BUFFER}"),
     )
 }
 
@@ -51,9 +54,9 @@ fn offload(host: &Host) -> Check {
     };
     let version = (major, minor);
     let (gso, gro) = (version >= GSO_SINCE, version >= GRO_SINCE);
-    let word = |has| if has { "yes" } else { "no" };
-    let found = format!("kernel {release}: GSO {}, GRO {}", word(gso), word(gro));
-    Check::good(name, found, purpose).unless(gso && gro, "run Linux 5.0 or later")
+    let yes_no = |is_supported| if is_supported { "yes" } else { "no" };
+    let found = format!("kernel {release}: GSO {}, GRO {}", yes_no(gso), yes_no(gro));
+    Check::passing(name, found, purpose).unless(gso && gro, "run Linux 5.0 or later")
 }
 
 fn backlog(host: &Host) -> Check {
@@ -64,19 +67,19 @@ fn backlog(host: &Host) -> Check {
     let Some(length) = host.number("/proc/sys/net/core/netdev_max_backlog") else {
         return Check::unknown(name, "not reported by the kernel", purpose);
     };
-    let check = Check::good(
+    let check = Check::passing(
         name,
         format!("net.core.netdev_max_backlog is {length}"),
         purpose,
     )
     .at_boot(BootSetting::sysctl(
         "net.core.netdev_max_backlog",
-        length.max(WANTED_BACKLOG),
+        length.max(RECOMMENDED_BACKLOG),
     ));
     match length {
-        WANTED_BACKLOG.. => check,
+        RECOMMENDED_BACKLOG.. => check,
         _ => check.needs_review(format!(
-            "sysctl -w net.core.netdev_max_backlog={WANTED_BACKLOG}"
+            "sysctl -w net.core.netdev_max_backlog={RECOMMENDED_BACKLOG}"
         )),
     }
 }
@@ -92,7 +95,7 @@ fn busy_poll(host: &Host) -> Check {
     };
     let found = format!("net.core.busy_poll {poll}, net.core.busy_read {read}");
     let enabled = |name, micros| BootSetting::sysctl(name, if micros > 0 { micros } else { 50 });
-    let check = Check::good(name, found, purpose)
+    let check = Check::passing(name, found, purpose)
         .at_boot(enabled("net.core.busy_poll", poll))
         .at_boot(enabled("net.core.busy_read", read));
     match (poll, read) {

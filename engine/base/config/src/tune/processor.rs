@@ -15,7 +15,7 @@ const FAST_CLOCKS: [&str; 4] = [
 ];
 
 /// With fewer device interrupts than this, their distribution does not matter.
-const MANY_INTERRUPTS: u64 = 100_000;
+const MIN_INTERRUPTS: u64 = 100_000;
 
 /// The share of device interrupts on one core, in percent, above which they count as unbalanced.
 const ONE_CORES_SHARE: u64 = 90;
@@ -39,7 +39,7 @@ fn cores(host: &Host, config: &Config) -> Check {
     };
     let shards = usize::from(config.cores.shards(cores.len()).get());
     let found = format!("{shards} shards on {} cores", cores.len());
-    let check = Check::good(name, found, purpose);
+    let check = Check::passing(name, found, purpose);
     check.unless(
         shards <= cores.len(),
         "--cores all, or give the process more cores",
@@ -54,7 +54,7 @@ fn quota(host: &Host) -> Check {
     let Some(text) = host.text("/sys/fs/cgroup/cpu.max") else {
         return Check::unknown(name, "no cpu.max at the root of the cgroup", purpose);
     };
-    let check = Check::good(name, format!("cpu.max is {text}"), purpose);
+    let check = Check::passing(name, format!("cpu.max is {text}"), purpose);
     check.unless(
         text.starts_with("max"),
         "echo max > /sys/fs/cgroup/cpu.max (docker: leave --cpus out, use --cpuset-cpus)",
@@ -68,10 +68,10 @@ fn isolation(host: &Host) -> Check {
     );
     match host.text(&format!("{CPUS}/isolated")) {
         None => Check::unknown(name, "not reported by the kernel", purpose),
-        Some(list) if list.is_empty() => Check::good(name, "none", purpose).needs_review(
+        Some(list) if list.is_empty() => Check::passing(name, "none", purpose).needs_review(
             "isolcpus=1-N nohz_full=1-N on the kernel's command line, and taskset -c 1-N millrace",
         ),
-        Some(list) => Check::good(name, list, purpose),
+        Some(list) => Check::passing(name, list, purpose),
     }
 }
 
@@ -93,7 +93,7 @@ fn governor(host: &Host) -> Check {
         return Check::unknown(name, "no governor, as in most virtual machines", purpose);
     }
     let files = format!("{CPUS}/cpu*/cpufreq/scaling_governor");
-    let check = Check::good(name, governors.join(", "), purpose)
+    let check = Check::passing(name, governors.join(", "), purpose)
         .at_boot(BootSetting::sysfs(&files, "performance"));
     check.unless(
         governors == ["performance"],
@@ -112,14 +112,14 @@ fn clock(host: &Host) -> Check {
     let is_fast = FAST_CLOCKS.contains(&source.as_str());
     let available = host.text(&format!("{CLOCKS}/available_clocksource"));
     let available = available.unwrap_or_default();
-    let mut better = available.split_whitespace();
-    let better = better.find(|source| FAST_CLOCKS.contains(source));
-    let fix = match better {
-        Some(better) => format!("echo {better} > {CLOCKS}/current_clocksource"),
+    let mut fast_source = available.split_whitespace();
+    let fast_source = fast_source.find(|source| FAST_CLOCKS.contains(source));
+    let fix = match fast_source {
+        Some(fast_source) => format!("echo {fast_source} > {CLOCKS}/current_clocksource"),
         None => format!("none of `{available}` is fast; see dmesg for why the TSC was refused"),
     };
-    let check = Check::good(name, &source, purpose).unless(is_fast, fix);
-    match is_fast.then_some(source.as_str()).or(better) {
+    let check = Check::passing(name, &source, purpose).unless(is_fast, fix);
+    match is_fast.then_some(source.as_str()).or(fast_source) {
         Some(fast) => check.at_boot(BootSetting::sysfs(
             &format!("{CLOCKS}/current_clocksource"),
             fast,
@@ -168,8 +168,8 @@ fn interrupts(host: &Host) -> Check {
     };
     let share = (max * 100).checked_div(sum).unwrap_or(0);
     let found = format!("{sum} device interrupts, {share} % of them on one of {cores} cores");
-    let is_spread = cores == 1 || sum < MANY_INTERRUPTS || share <= ONE_CORES_SHARE;
-    Check::good(name, found, purpose).unless(
+    let is_spread = cores == 1 || sum < MIN_INTERRUPTS || share <= ONE_CORES_SHARE;
+    Check::passing(name, found, purpose).unless(
         is_spread,
         format!("echo CORE > /proc/irq/{irq}/smp_affinity_list, another core for each queue; or start irqbalance"),
     )

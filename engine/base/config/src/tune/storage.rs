@@ -45,7 +45,7 @@ fn file_system(mount: Option<&Mount>, directory: &Path) -> Check {
         return Check::unknown(name, NO_MOUNT, purpose);
     };
     let found = format!("{} on {}", mount.kind, mount.point.display());
-    Check::good(name, found, purpose).unless(
+    Check::passing(name, found, purpose).unless(
         GOOD_FILE_SYSTEMS.contains(&mount.kind.as_str()),
         format!(
             "mkfs.xfs a device for {}, and mount it there",
@@ -67,13 +67,13 @@ fn options(mount: Option<&Mount>) -> Check {
         .into_iter()
         .filter(|option| mount.has(option))
         .collect();
-    let check = |found: &str| Check::good(name, found, purpose);
+    let check = |found: &str| Check::passing(name, found, purpose);
     if !slow.is_empty() {
         let fix = format!(
             "take {0} out of /etc/fstab, then mount -o remount {point}",
             slow.join(" and ")
         );
-        return check(&slow.join(", ")).lacking(fix);
+        return check(&slow.join(", ")).fail_with(fix);
     }
     if mount.has("discard") {
         let fix = format!("mount -o remount,nodiscard {point}, and enable fstrim.timer");
@@ -84,15 +84,17 @@ fn options(mount: Option<&Mount>) -> Check {
         .find(|option| mount.has(option))
     {
         Some(option) => check(option),
-        None => check("strictatime").lacking(format!("mount -o remount,noatime {point}")),
+        None => check("strictatime").fail_with(format!("mount -o remount,noatime {point}")),
     }
 }
 
 /// Returns the sysfs queue directory of a device, or of its parent disk if it is a partition.
 fn queue_of(host: &Host, device: &str) -> Option<String> {
-    let own = format!("/sys/dev/block/{device}/queue");
-    let of_whole = format!("/sys/dev/block/{device}/../queue");
-    [own, of_whole].into_iter().find(|path| host.has(path))
+    let device_queue = format!("/sys/dev/block/{device}/queue");
+    let parent_queue = format!("/sys/dev/block/{device}/../queue");
+    [device_queue, parent_queue]
+        .into_iter()
+        .find(|path| host.has(path))
 }
 
 fn alignment(host: &Host, queue: Option<&str>) -> Check {
@@ -103,10 +105,11 @@ fn alignment(host: &Host, queue: Option<&str>) -> Check {
     let size = queue.and_then(|queue| host.number(&format!("{queue}/logical_block_size")));
     match size {
         None => Check::unknown(name, NO_DEVICE, purpose),
-        Some(size) => Check::good(name, format!("logical blocks of {size} bytes"), purpose).unless(
-            size <= BLOCK,
-            "format the device with blocks of 4096 bytes or less (nvme format)",
-        ),
+        Some(size) => Check::passing(name, format!("logical blocks of {size} bytes"), purpose)
+            .unless(
+                size <= BLOCK,
+                "format the device with blocks of 4096 bytes or less (nvme format)",
+            ),
     }
 }
 
@@ -119,7 +122,7 @@ fn scheduler(host: &Host, queue: Option<&str>) -> Check {
         return Check::unknown(name, NO_DEVICE, purpose);
     };
     let file = format!("{queue}/scheduler");
-    let Some(chosen) = host.chosen(&file).or_else(|| host.text(&file)) else {
+    let Some(chosen) = host.selected_option(&file).or_else(|| host.text(&file)) else {
         return Check::unknown(name, "not reported by the device", purpose);
     };
     let is_rotational = host.number(&format!("{queue}/rotational")) == Some(1);
@@ -132,7 +135,7 @@ fn scheduler(host: &Host, queue: Option<&str>) -> Check {
         true => format!("{chosen}, on a device that reports as rotational"),
         false => chosen.clone(),
     };
-    let check = Check::good(name, found, purpose)
+    let check = Check::passing(name, found, purpose)
         .unless(chosen == desired, format!("echo {desired} > {file}"));
     match udev_match(host, queue) {
         Some(disk) => check.at_boot(BootSetting::scheduler(&disk, desired)),
@@ -173,7 +176,7 @@ fn write_cache(host: &Host, queue: Option<&str>) -> Check {
         true => format!("{kind}, with forced unit access"),
         false => kind.clone(),
     };
-    let check = Check::good(name, found, purpose);
+    let check = Check::passing(name, found, purpose);
     match kind.as_str() {
         "write through" => check,
         _ => check.needs_review(
@@ -189,8 +192,8 @@ fn io_uring(host: &Host) -> Check {
     );
     let file = "/proc/sys/kernel/io_uring_disabled";
     match host.number(file) {
-        None => Check::good(name, "no switch: always permitted", purpose),
-        Some(level) => Check::good(
+        None => Check::passing(name, "no switch: always permitted", purpose),
+        Some(level) => Check::passing(
             name,
             format!("kernel.io_uring_disabled is {level}"),
             purpose,
@@ -208,8 +211,9 @@ fn open_files(host: &Host, config: &Config) -> Check {
         return Check::unknown(name, "not reported in /proc/self/limits", purpose);
     };
     let cores = host.cores().map_or(1, |cores| cores.len());
-    let desired = crate::checks::wanted_open_files(config, config.cores.shards(cores).get().into());
-    Check::good(name, limit.to_string(), purpose)
+    let desired =
+        crate::checks::required_open_files(config, config.cores.shards(cores).get().into());
+    Check::passing(name, limit.to_string(), purpose)
         .at_boot(BootSetting::limit(
             "NOFILE",
             desired.max(PACKAGED_OPEN_FILES),

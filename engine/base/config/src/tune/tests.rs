@@ -8,7 +8,7 @@ use super::*;
 use crate::config::Layers;
 
 /// A correctly tuned host.
-const GOOD: &[(&str, &str)] = &[
+const TUNED_HOST: &[(&str, &str)] = &[
     ("proc/self/status", "Name:\tx\nCpus_allowed_list:\t0-3\n"),
     (
         "proc/self/limits",
@@ -66,17 +66,17 @@ const GOOD: &[(&str, &str)] = &[
     ("sys/dev/block/queue/fua", "1\n"),
 ];
 
-struct Made {
+struct FakeHost {
     directory: tempfile::TempDir,
 }
 
-impl Made {
+impl FakeHost {
     /// Returns a tuned host with these files changed. `None` removes a file.
-    fn with(changes: &[(&str, Option<&str>)]) -> Self {
+    fn with_files(changes: &[(&str, Option<&str>)]) -> Self {
         let created = Self {
             directory: tempfile::tempdir().unwrap(),
         };
-        for (path, text) in GOOD {
+        for (path, text) in TUNED_HOST {
             created.write(path, text);
         }
         for (path, text) in changes {
@@ -97,20 +97,20 @@ impl Made {
     fn findings(&self, data_dir: &str) -> Findings {
         let mut config = Layers::default().build().unwrap().config;
         config.data_dir = Path::new(data_dir).to_owned();
-        Findings::of(&Host::at(self.directory.path()), &config)
+        Findings::for_host(&Host::at(self.directory.path()), &config)
     }
 }
 
 const DATA: &str = "/var/my data/broker";
 
-fn named<'a>(findings: &'a Findings, name: &str) -> &'a Check {
+fn find_check<'a>(findings: &'a Findings, name: &str) -> &'a Check {
     let mut checks = findings.checks.iter();
     checks.find(|check| check.name == name).unwrap()
 }
 
 #[test]
 fn a_tuned_host_has_no_findings() {
-    let findings = Made::with(&[]).findings(DATA);
+    let findings = FakeHost::with_files(&[]).findings(DATA);
     let others: Vec<_> = findings
         .checks
         .iter()
@@ -119,7 +119,10 @@ fn a_tuned_host_has_no_findings() {
     assert!(others.is_empty(), "{others:#?}");
     assert!(findings.fit);
     assert!(findings.text().ends_with("no problems found\n"));
-    assert_eq!(named(&findings, "file-system").found, "xfs on /var/my data");
+    assert_eq!(
+        find_check(&findings, "file-system").found,
+        "xfs on /var/my data"
+    );
 }
 
 #[test]
@@ -219,8 +222,8 @@ fn each_shortfall_is_reported_with_its_command() {
         ),
     ];
     for (name, path, text, fix) in table {
-        let findings = Made::with(&[(path, Some(text))]).findings(DATA);
-        let check = named(&findings, name);
+        let findings = FakeHost::with_files(&[(path, Some(text))]).findings(DATA);
+        let check = find_check(&findings, name);
         assert_eq!(check.state, State::Lacks, "{check:?}");
         assert!(check.fix.as_ref().unwrap().contains(fix), "{check:?}");
         assert!(!findings.fit);
@@ -253,8 +256,8 @@ fn optional_tuning_does_not_fail() {
         if name == "dirty-pages" {
             changes.push(("proc/sys/vm/dirty_background_ratio", Some("10")));
         }
-        let findings = Made::with(&changes).findings(DATA);
-        assert_eq!(named(&findings, name).state, State::Consider, "{name}");
+        let findings = FakeHost::with_files(&changes).findings(DATA);
+        assert_eq!(find_check(&findings, name).state, State::Consider, "{name}");
         assert!(findings.fit, "{name}");
     }
 }
@@ -270,19 +273,20 @@ fn values_that_the_host_does_not_expose_are_unknown() {
         ("io-scheduler", "sys/dev/block/queue/scheduler"),
         ("busy-poll", "proc/sys/net/core/busy_read"),
     ] {
-        let findings = Made::with(&[(path, None)]).findings(DATA);
-        assert_eq!(named(&findings, name).state, State::Unknown, "{name}");
+        let findings = FakeHost::with_files(&[(path, None)]).findings(DATA);
+        assert_eq!(find_check(&findings, name).state, State::Unknown, "{name}");
         assert!(findings.fit, "{name}");
     }
-    let nothing = Made {
+    let empty_host = FakeHost {
         directory: tempfile::tempdir().unwrap(),
     };
-    assert!(nothing.findings(DATA).fit);
+    assert!(empty_host.findings(DATA).fit);
 }
 
 #[test]
 fn json_and_text_reports_match() {
-    let findings = Made::with(&[("proc/sys/net/core/rmem_max", Some("212992"))]).findings(DATA);
+    let findings =
+        FakeHost::with_files(&[("proc/sys/net/core/rmem_max", Some("212992"))]).findings(DATA);
     let json: serde_json::Value = serde_json::from_str(&findings.json()).unwrap();
     assert_eq!(json["fit"], false);
     let checks = json["checks"].as_array().unwrap();
@@ -298,13 +302,13 @@ fn json_and_text_reports_match() {
 #[test]
 fn the_local_host_can_be_inspected() {
     let config = Layers::default().build().unwrap().config;
-    let findings = Findings::of(&Host::this(), &config);
-    assert_ne!(named(&findings, "cores").state, State::Unknown);
+    let findings = Findings::for_host(&Host::local(), &config);
+    assert_ne!(find_check(&findings, "cores").state, State::Unknown);
 }
 
 #[test]
 fn boot_files_fix_failed_checks_and_lower_nothing() {
-    let findings = Made::with(&[
+    let findings = FakeHost::with_files(&[
         ("proc/sys/net/core/rmem_max", Some("212992")),
         ("proc/sys/net/core/netdev_max_backlog", Some("1000")),
         ("proc/sys/kernel/io_uring_disabled", Some("2")),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::files::Files;
 use crate::doorbell::Doorbell;
-use crate::home::Home;
+use crate::home::ShardRuntime;
 use crate::operation::Request;
 
 /// Maximum events per wait.
@@ -29,7 +29,7 @@ pub(crate) struct Epoll {
     done: RefCell<Vec<(usize, i32)>>,
     files: Files,
     /// Whether `epoll_pwait2`, with its nanosecond timeout, is available.
-    is_exact: Cell<bool>,
+    has_pwait2: Cell<bool>,
 }
 
 /// The operations that wait for one descriptor.
@@ -40,13 +40,13 @@ struct Socket {
     /// descriptor number: a connection that moved to another shard can produce events until it
     /// closes.
     generation: u32,
-    is_known: bool,
+    is_registered: bool,
 }
 
 impl Socket {
-    fn wants(&self) -> u32 {
+    fn interest(&self) -> u32 {
         let events = self.waiting.iter().map(|(_, events)| *events);
-        events.fold(0, |all, events| all | u32::from(events.cast_unsigned()))
+        events.fold(0, |mask, events| mask | u32::from(events.cast_unsigned()))
     }
 }
 
@@ -65,7 +65,7 @@ impl Epoll {
             events: RefCell::new(Vec::with_capacity(EVENTS)),
             done: RefCell::default(),
             files: Files::new(),
-            is_exact: Cell::new(true),
+            has_pwait2: Cell::new(true),
         };
         epoll.control(
             libc::EPOLL_CTL_ADD,
@@ -76,20 +76,26 @@ impl Epoll {
         Ok(epoll)
     }
 
-    fn control(&self, what: c_int, descriptor: RawFd, events: u32, mark: u64) -> io::Result<()> {
+    fn control(
+        &self,
+        operation: c_int,
+        descriptor: RawFd,
+        events: u32,
+        mark: u64,
+    ) -> io::Result<()> {
         let mut event = libc::epoll_event { events, u64: mark };
         let epoll = self.epoll.as_raw_fd();
         // SAFETY: the pointer refers to one valid event.
-        match unsafe { libc::epoll_ctl(epoll, what, descriptor, &raw mut event) } {
+        match unsafe { libc::epoll_ctl(epoll, operation, descriptor, &raw mut event) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
     }
 
-    pub(crate) fn begin(&self, home: &Home, key: usize, request: Request) {
+    pub(crate) fn begin(&self, runtime: &ShardRuntime, key: usize, request: Request) {
         match request {
             Request::Poll { descriptor, events } => self.wait_for(descriptor, key, events),
-            request => self.files.begin(key, request, &home.doorbell),
+            request => self.files.begin(key, request, &runtime.doorbell),
         }
     }
 
@@ -119,9 +125,9 @@ impl Epoll {
         self.generation.set(self.generation.get().wrapping_add(1));
         socket.generation = self.generation.get();
         let mark = u64::from(socket.generation) << 32 | u64::from(descriptor.cast_unsigned());
-        let events = socket.wants() | libc::EPOLLONESHOT as u32;
-        let change = |what| self.control(what, descriptor, events, mark);
-        let (first, second) = match socket.is_known {
+        let events = socket.interest() | libc::EPOLLONESHOT as u32;
+        let change = |operation| self.control(operation, descriptor, events, mark);
+        let (first, second) = match socket.is_registered {
             true => (libc::EPOLL_CTL_MOD, libc::EPOLL_CTL_ADD),
             false => (libc::EPOLL_CTL_ADD, libc::EPOLL_CTL_MOD),
         };
@@ -131,7 +137,7 @@ impl Epoll {
             Some(libc::ENOENT | libc::EEXIST) => change(second),
             _ => Err(error),
         });
-        socket.is_known = changed.is_ok();
+        socket.is_registered = changed.is_ok();
         if changed.is_err() {
             // Report it as ready: errors surface on use, and a regular file is always ready.
             let waiting = socket.waiting.drain(..).map(|(key, _)| (key, 0));
@@ -157,19 +163,19 @@ impl Epoll {
     }
 
     /// Takes the completions since the last call.
-    pub(super) fn take_done(&self) -> Vec<(usize, i32)> {
+    pub(super) fn take_completions(&self) -> Vec<(usize, i32)> {
         self.done.take()
     }
 
-    /// Returns the emptied list of [`Self::take_done`], so that its memory is used again.
-    pub(super) fn reuse_done(&self, emptied: Vec<(usize, i32)>) {
+    /// Returns the emptied list of [`Self::take_completions`], so that its memory is used again.
+    pub(super) fn recycle_completions(&self, emptied: Vec<(usize, i32)>) {
         let mut done = self.done.borrow_mut();
         if done.is_empty() {
             *done = emptied;
         }
     }
 
-    pub(super) fn has_done(&self) -> bool {
+    pub(super) fn has_completions(&self) -> bool {
         !self.done.borrow().is_empty()
     }
 
@@ -177,14 +183,14 @@ impl Epoll {
     pub(super) fn wait(&self, doorbell: &Doorbell, time: Option<Duration>) -> bool {
         let mut events = self.events.borrow_mut();
         self.wait_into(&mut events, time);
-        let any = !events.is_empty();
+        let has_events = !events.is_empty();
         for event in events.drain(..) {
             match event.u64 {
-                DOORBELL => doorbell.silence(),
+                DOORBELL => doorbell.drain(),
                 mark => self.is_ready(mark, event.events),
             }
         }
-        any
+        has_events
     }
 
     fn is_ready(&self, mark: u64, events: u32) {
@@ -197,11 +203,14 @@ impl Epoll {
         if socket.generation != generation {
             return;
         }
-        let over = events & (libc::EPOLLHUP | libc::EPOLLERR) as u32 != 0;
-        let is_met = |wanted: c_short| over || events & u32::from(wanted.cast_unsigned()) != 0;
+        let is_closed = events & (libc::EPOLLHUP | libc::EPOLLERR) as u32 != 0;
+        let is_met =
+            |interest: c_short| is_closed || events & u32::from(interest.cast_unsigned()) != 0;
         let mut done = self.done.borrow_mut();
-        let met = socket.waiting.extract_if(.., |(_, wanted)| is_met(*wanted));
-        done.extend(met.map(|(key, _)| (key, 0)));
+        let ready = socket
+            .waiting
+            .extract_if(.., |(_, interest)| is_met(*interest));
+        done.extend(ready.map(|(key, _)| (key, 0)));
         drop(done);
         if !socket.waiting.is_empty() {
             self.watch(at as RawFd, socket);
@@ -217,7 +226,7 @@ impl Epoll {
                     tv_sec: libc::time_t::try_from(time.as_secs()).unwrap_or(libc::time_t::MAX),
                     tv_nsec: time.subsec_nanos().into(),
                 };
-                self.wait_exactly(events, &time)
+                self.wait_nanos(events, &time)
             }
         };
         // An interrupted wait counts as a wait without events.
@@ -227,27 +236,36 @@ impl Epoll {
     }
 
     fn wait_millis(&self, events: &mut Vec<libc::epoll_event>, millis: c_int) -> c_int {
-        let (epoll, room) = (self.epoll.as_raw_fd(), EVENTS as c_int);
-        // SAFETY: the buffer has capacity for `room` events.
-        unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), room, millis) }
+        let (epoll, max_events) = (self.epoll.as_raw_fd(), EVENTS as c_int);
+        // SAFETY: the buffer has capacity for `max_events` events.
+        unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), max_events, millis) }
     }
 
     /// Waits with a nanosecond timeout. Rounding to milliseconds would either wake early and spin,
     /// or wake much too late.
-    fn wait_exactly(&self, events: &mut Vec<libc::epoll_event>, time: &libc::timespec) -> c_int {
+    fn wait_nanos(&self, events: &mut Vec<libc::epoll_event>, time: &libc::timespec) -> c_int {
         let epoll = self.epoll.as_raw_fd();
-        if self.is_exact.get() {
-            let (call, room) = (libc::SYS_epoll_pwait2, EVENTS as c_int);
-            let none = ptr::null::<libc::sigset_t>();
-            // SAFETY: the buffer has capacity for `room` events, and `time` outlives the call.
-            let count =
-                unsafe { libc::syscall(call, epoll, events.as_mut_ptr(), room, time, none, 0) };
+        if self.has_pwait2.get() {
+            let (call, max_events) = (libc::SYS_epoll_pwait2, EVENTS as c_int);
+            let no_sigmask = ptr::null::<libc::sigset_t>();
+            // SAFETY: the buffer has capacity for `max_events` events, and `time` outlives the call.
+            let count = unsafe {
+                libc::syscall(
+                    call,
+                    epoll,
+                    events.as_mut_ptr(),
+                    max_events,
+                    time,
+                    no_sigmask,
+                    0,
+                )
+            };
             let rejected = io::Error::last_os_error().raw_os_error();
             if count >= 0 || !matches!(rejected, Some(libc::ENOSYS | libc::EPERM)) {
                 return count as c_int;
             }
             // The kernel is older than Linux 5.11, or a system call filter denies the call.
-            self.is_exact.set(false);
+            self.has_pwait2.set(false);
         }
         let mut watched = libc::pollfd {
             fd: epoll,
@@ -260,15 +278,15 @@ impl Epoll {
     }
 
     /// Waits at shutdown until the threads have returned all buffers.
-    pub(crate) fn end(&self, home: &Home) {
+    pub(crate) fn end(&self, runtime: &ShardRuntime) {
         const POLL_TIMEOUT: Duration = Duration::from_micros(100);
         loop {
             self.collect_files();
-            for (key, result) in self.take_done() {
-                let mut done = home.operations().done(key, result);
+            for (key, result) in self.take_completions() {
+                let mut done = runtime.operations().complete(key, result);
                 std::mem::forget(done.waker.take());
             }
-            if !home.operations().have_memory() {
+            if !runtime.operations().holds_buffers() {
                 return;
             }
             std::thread::sleep(POLL_TIMEOUT);

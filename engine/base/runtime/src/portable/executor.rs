@@ -15,8 +15,8 @@ use slab::Slab;
 
 use super::epoll::Epoll;
 use super::queues::Queues;
-use crate::doorbell::{Doorbell, this_thread};
-use crate::home::{self, Backend, Home};
+use crate::doorbell::{Doorbell, current_thread_id};
+use crate::home::{self, Backend, ShardRuntime};
 use crate::spin::Spinning;
 use crate::task::Class;
 
@@ -50,17 +50,17 @@ struct Woken {
 impl Woken {
     /// Schedules a task to run.
     fn schedule(&self, class: Class, task: Runnable) {
-        if this_thread() == self.shard {
+        if current_thread_id() == self.shard {
             let tasks = TASKS.with_borrow(|tasks| tasks.as_ref().map(Rc::clone));
             if let Some(tasks) = tasks {
                 return tasks.queues.borrow_mut().push(class, task);
             }
         }
-        self.take_in(class, task);
+        self.push(class, task);
         self.doorbell.ring();
     }
 
-    fn take_in(&self, class: Class, task: Runnable) {
+    fn push(&self, class: Class, task: Runnable) {
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.push((class, task));
     }
@@ -77,9 +77,9 @@ pub(crate) fn spawn<T: 'static>(class: Class, task: impl Future<Output = T> + 's
     let tasks = tasks.expect("tasks are spawned only on a running shard");
     let mut alive = tasks.alive.borrow_mut();
     let entry = alive.vacant_entry();
-    let ends = TaskGuard(Rc::clone(&tasks), entry.key());
+    let guard = TaskGuard(Rc::clone(&tasks), entry.key());
     let task = async move {
-        let _ends = ends;
+        let _ends = guard;
         task.await
     };
     let woken = Arc::clone(&tasks.woken);
@@ -107,7 +107,7 @@ impl Tasks {
             queues: RefCell::default(),
             alive: RefCell::default(),
             woken: Arc::new(Woken {
-                shard: this_thread(),
+                shard: current_thread_id(),
                 tasks: Mutex::default(),
                 doorbell: Arc::clone(doorbell),
             }),
@@ -115,7 +115,7 @@ impl Tasks {
     }
 
     /// Runs tasks for one time slice, or until none is ready.
-    fn run(&self, home: &Home) {
+    fn run(&self, runtime: &ShardRuntime) {
         let mut last = Instant::now();
         let (until, mut ran) = (last + TIME_SLICE, Duration::ZERO);
         for _ in 0..POLLS {
@@ -130,7 +130,7 @@ impl Tasks {
                 break;
             }
         }
-        home.count(|stats| stats.ran += ran);
+        runtime.count(|stats| stats.ran += ran);
     }
 
     fn take_woken(&self) {
@@ -147,12 +147,12 @@ impl Tasks {
             let alive = self.alive.borrow();
             let wakers: Vec<Waker> = alive.iter().map(|(_, waker)| waker.clone()).collect();
             drop(alive);
-            let any = !wakers.is_empty();
+            let has_tasks = !wakers.is_empty();
             // Waking puts every task in a queue, and dropping the queues drops the tasks.
             wakers.into_iter().for_each(Waker::wake);
             self.take_woken();
             let ended = self.queues.take();
-            if !any && ended.are_empty() {
+            if !has_tasks && ended.is_empty() {
                 return;
             }
             drop(ended);
@@ -185,7 +185,7 @@ impl Wake for Main {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
-        if this_thread() != self.shard {
+        if current_thread_id() != self.shard {
             self.doorbell.ring();
         }
     }
@@ -193,16 +193,16 @@ impl Wake for Main {
 
 /// Runs `future` and the tasks that it spawns on this thread, until `future` completes.
 pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
-    let home = Home::new(|doorbell| Ok(Backend::Portable(Epoll::new(doorbell)?)))?;
-    let home = Rc::new(home);
-    let _installed = home::install(&home);
-    let tasks = Tasks::new(&home.doorbell);
+    let runtime = ShardRuntime::new(|doorbell| Ok(Backend::Portable(Epoll::new(doorbell)?)))?;
+    let runtime = Rc::new(runtime);
+    let _installed = home::install(&runtime);
+    let tasks = Tasks::new(&runtime.doorbell);
     TASKS.set(Some(Rc::clone(&tasks)));
     let _running = Running(Rc::clone(&tasks));
     let main = Arc::new(Main {
         is_woken: AtomicBool::new(true),
-        shard: this_thread(),
-        doorbell: Arc::clone(&home.doorbell),
+        shard: current_thread_id(),
+        doorbell: Arc::clone(&runtime.doorbell),
     });
     let waker = Waker::from(Arc::clone(&main));
     let mut cx = Context::from_waker(&waker);
@@ -214,52 +214,53 @@ pub(crate) fn run<F: Future>(future: F) -> io::Result<F::Output> {
         {
             return Ok(outcome);
         }
-        tasks.run(&home);
-        let can_run = main.is_woken.load(Ordering::SeqCst) || !tasks.queues.borrow().are_empty();
-        poll_events(&home, &tasks, &mut spinning, can_run);
+        tasks.run(&runtime);
+        let can_run = main.is_woken.load(Ordering::SeqCst) || !tasks.queues.borrow().is_empty();
+        poll_events(&runtime, &tasks, &mut spinning, can_run);
     }
 }
 
 /// Wakes the tasks whose events have occurred. Unless `can_run`, first sleeps until there is an
 /// event.
-fn poll_events(home: &Home, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
-    let Backend::Portable(epoll) = &home.backend else {
+fn poll_events(runtime: &ShardRuntime, tasks: &Tasks, spinning: &mut Spinning, can_run: bool) {
+    let Backend::Portable(epoll) = &runtime.backend else {
         unreachable!("this event loop uses epoll");
     };
-    if can_run || home.is_turn_awaited() || epoll.has_done() {
-        epoll.wait(&home.doorbell, Some(Duration::ZERO));
+    if can_run || runtime.is_turn_awaited() || epoll.has_completions() {
+        epoll.wait(&runtime.doorbell, Some(Duration::ZERO));
     } else {
-        wait(home, epoll, spinning);
+        wait(runtime, epoll, spinning);
     }
-    if home.doorbell.take_rung() {
+    if runtime.doorbell.take_rung() {
         tasks.take_woken();
         epoll.collect_files();
     }
     let is_turn_over = tasks.queues.borrow_mut().end_turn();
-    let mut done = epoll.take_done();
-    home.wake(Instant::now(), is_turn_over, done.drain(..));
-    epoll.reuse_done(done);
+    let mut done = epoll.take_completions();
+    runtime.wake(Instant::now(), is_turn_over, done.drain(..));
+    epoll.recycle_completions(done);
 }
 
 /// Waits for sockets, files, timers and other threads while no task is ready.
-fn wait(home: &Home, epoll: &Epoll, spinning: &mut Spinning) {
+fn wait(runtime: &ShardRuntime, epoll: &Epoll, spinning: &mut Spinning) {
     let now = Instant::now();
-    let next = home.timers().next();
-    match home.awake_until(now) {
-        Some(awake) if spinning.may_begin(now) => {
-            let until = next.map_or(awake, |next| next.min(awake));
-            let has_events =
-                || epoll.wait(&home.doorbell, Some(Duration::ZERO)) || home.doorbell.is_rung();
+    let next = runtime.timers().next();
+    match runtime.awake_until(now) {
+        Some(awake_until) if spinning.may_begin(now) => {
+            let until = next.map_or(awake_until, |next| next.min(awake_until));
+            let has_events = || {
+                epoll.wait(&runtime.doorbell, Some(Duration::ZERO)) || runtime.doorbell.is_rung()
+            };
             spinning.spin(now, until, has_events);
         }
         _ => {
             let time = next.map(|next| next.saturating_duration_since(now));
-            home.doorbell.sleep_unless_rung(|| {
-                epoll.wait(&home.doorbell, time);
+            runtime.doorbell.sleep_unless_rung(|| {
+                epoll.wait(&runtime.doorbell, time);
             });
         }
     }
-    home.count(|stats| stats.waited += now.elapsed());
+    runtime.count(|stats| stats.waited += now.elapsed());
 }
 
 /// Runs a shard on its own thread, pinned to `core` if given.

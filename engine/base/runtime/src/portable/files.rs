@@ -17,13 +17,13 @@ pub(super) struct Files {
 }
 
 /// A request that is passed to a pool thread.
-struct Sent(Request);
+struct SendRequest(Request);
 
 // SAFETY: the pointers refer to memory owned by the shard's operation table, which neither moves
 // nor drops it until the result arrives.
-unsafe impl Send for Sent {}
+unsafe impl Send for SendRequest {}
 
-impl Sent {
+impl SendRequest {
     fn execute(self) -> i32 {
         execute(self.0)
     }
@@ -39,7 +39,11 @@ impl Files {
 
     /// Starts an operation and rings the doorbell when it completes.
     pub(super) fn begin(&self, key: usize, request: Request, doorbell: &Arc<Doorbell>) {
-        let (done, doorbell, sent) = (Arc::clone(&self.done), Arc::clone(doorbell), Sent(request));
+        let (done, doorbell, sent) = (
+            Arc::clone(&self.done),
+            Arc::clone(doorbell),
+            SendRequest(request),
+        );
         self.threads.run(Box::new(move || {
             let result = sent.execute();
             let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
@@ -87,18 +91,24 @@ fn call(request: Request) -> isize {
             Request::Poll { .. } => unreachable!("epoll handles readiness requests"),
             Request::Read {
                 file,
-                into,
+                buffer,
                 len,
                 at,
-            } => libc::pread(file, into.cast(), len as usize, position(at)),
+            } => libc::pread(file, buffer.cast(), len as usize, position(at)),
             Request::Write {
                 file,
                 from,
                 len,
                 at,
             } => libc::pwrite(file, from.cast(), len as usize, position(at)),
-            Request::Sync { file, all: true } => libc::fsync(file) as isize,
-            Request::Sync { file, all: false } => libc::fdatasync(file) as isize,
+            Request::Sync {
+                file,
+                with_metadata: true,
+            } => libc::fsync(file) as isize,
+            Request::Sync {
+                file,
+                with_metadata: false,
+            } => libc::fdatasync(file) as isize,
             Request::Allocate { file, len } => {
                 libc::fallocate(file, libc::FALLOC_FL_KEEP_SIZE, 0, position(len)) as isize
             }

@@ -24,11 +24,11 @@ struct Queue {
 
 impl Queues {
     pub(super) fn push(&mut self, class: Class, task: Runnable) {
-        let behind = self.busy().map(|queue| queue.weighted_runtime).min();
+        let min_runtime = self.busy().map(|queue| queue.weighted_runtime).min();
         let queue = &mut self.queues[class.index()];
         if queue.ready.is_empty() {
             // An idle queue earns no credit, because it would then starve the others.
-            queue.weighted_runtime = queue.weighted_runtime.max(behind.unwrap_or_default());
+            queue.weighted_runtime = queue.weighted_runtime.max(min_runtime.unwrap_or_default());
         }
         queue.ready.push_back(task);
     }
@@ -51,11 +51,11 @@ impl Queues {
     pub(super) fn ran(&mut self, class: Class, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         // Charge at least a nanosecond, so that no poll is free.
-        let had = nanos.max(1) * 1000 / class.shares() as u64;
-        self.queues[class.index()].weighted_runtime += had;
+        let weighted = nanos.max(1) * 1000 / class.shares() as u64;
+        self.queues[class.index()].weighted_runtime += weighted;
     }
 
-    pub(super) fn are_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.busy().next().is_none()
     }
 

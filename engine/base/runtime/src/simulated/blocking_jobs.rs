@@ -21,7 +21,7 @@ struct Waiting {
 impl Jobs {
     pub(super) fn add(&self, shard: &Rc<Site>, job: Job) {
         let shared = &shard.shared;
-        let at = shared.now().after(shared.draws.job_time());
+        let at = shared.now().after(shared.random_streams.job_time());
         let shard = Rc::clone(shard);
         let waiting = Waiting { shard, job };
         let number = waiting.shard.shared.number();
@@ -42,16 +42,16 @@ impl Jobs {
     }
 
     /// Returns whether the shard has no pending jobs.
-    pub(super) fn are_none_of(&self, shard: &Site) -> bool {
+    pub(super) fn is_idle(&self, shard: &Site) -> bool {
         let jobs = self.0.borrow();
         jobs.values().all(|job| job.shard.site_id != shard.site_id)
     }
 
     /// Drops the pending jobs of a process, whose threads end with it.
     pub(super) fn end(&self, process: ProcessId) {
-        let is_its = |job: &mut Waiting| job.shard.site_id.process == process;
+        let is_in_process = |job: &mut Waiting| job.shard.site_id.process == process;
         let mut jobs = self.0.borrow_mut();
-        let ended: Vec<_> = jobs.extract_if(.., |_, job| is_its(job)).collect();
+        let ended: Vec<_> = jobs.extract_if(.., |_, job| is_in_process(job)).collect();
         drop(jobs);
         ended.into_iter().for_each(|(_, waiting)| waiting.end());
     }
@@ -62,13 +62,13 @@ impl Waiting {
     fn run(self) {
         self.shard.trace(Event::Job);
         let no_home = Cell::new(None);
-        let _inside = self.shard.for_blocking_thread().enter(&no_home);
+        let _guard = self.shard.for_blocking_thread().enter(&no_home);
         (self.job)();
     }
 
     fn end(self) {
         let no_home = Cell::new(None);
-        let _inside = self.shard.for_blocking_thread().enter(&no_home);
+        let _guard = self.shard.for_blocking_thread().enter(&no_home);
         drop(self.job);
     }
 }

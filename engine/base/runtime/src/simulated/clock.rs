@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// The nominal wall-clock time at the start of a simulation.
-const FIRST_WALL: Duration = Duration::from_secs(1_700_000_000);
+const INITIAL_WALL_TIME: Duration = Duration::from_secs(1_700_000_000);
 
 /// Maximum initial error of a wall clock.
 const WALL_ERROR: Duration = Duration::from_secs(1);
@@ -47,13 +47,13 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Creates a random clock for a simulation that started at the real time `started_at`.
-    pub(super) fn draw(started_at: Instant, random: &mut fastrand::Rng) -> Self {
+    pub(super) fn random(started_at: Instant, random: &mut fastrand::Rng) -> Self {
         let mut up_to = |max: Duration| max.mul_f64(random.f64());
-        let (up, wrong) = (up_to(UPTIME), up_to(WALL_ERROR));
+        let (uptime, wall_error) = (up_to(UPTIME), up_to(WALL_ERROR));
         Self {
-            first: started_at + up,
+            first: started_at + uptime,
             rate: random.u64(MILLION - DRIFT..=MILLION + DRIFT),
-            wall: Cell::new((Moment(0), FIRST_WALL + wrong)),
+            wall: Cell::new((Moment(0), INITIAL_WALL_TIME + wall_error)),
         }
     }
 
@@ -88,7 +88,7 @@ mod tests {
     fn a_clock_reaches_a_time_at_the_computed_instant() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..10_000 {
-            let clock = Clock::draw(Instant::now(), &mut random);
+            let clock = Clock::random(Instant::now(), &mut random);
             let max = 1 << random.u32(1..60);
             let at = clock.first + Duration::from_nanos(random.u64(1..max));
             let moment = clock.moment_of(at);
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_wall_clock_continues_from_the_time_it_was_set_to() {
-        let clock = Clock::draw(Instant::now(), &mut fastrand::Rng::with_seed(1));
+        let clock = Clock::random(Instant::now(), &mut fastrand::Rng::with_seed(1));
         let second = Duration::from_secs(1);
         let (set, later) = (Moment(0).after(second), Moment(0).after(3 * second));
         clock.set_wall(set, 10 * second);

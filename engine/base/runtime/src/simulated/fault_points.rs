@@ -26,11 +26,11 @@ pub(super) struct FaultPoints {
 }
 
 impl FaultPoints {
-    pub(super) fn set(&self, name: &'static str, longest: Option<Duration>) {
-        let mut all = self.max_delay.borrow_mut();
-        match longest {
-            Some(longest) => all.insert(name, longest),
-            None => all.remove(name),
+    pub(super) fn set(&self, name: &'static str, max_delay: Option<Duration>) {
+        let mut delays = self.max_delay.borrow_mut();
+        match max_delay {
+            Some(max_delay) => delays.insert(name, max_delay),
+            None => delays.remove(name),
         };
     }
 
@@ -40,16 +40,16 @@ impl FaultPoints {
         fault_point: FaultPointHit,
         draws: &RandomStreams,
     ) -> Option<Duration> {
-        let longest = *self.max_delay.borrow().get(fault_point.name)?;
+        let max_delay = *self.max_delay.borrow().get(fault_point.name)?;
         self.pending_hits.borrow_mut().push_back(fault_point);
-        Some(draws.delay(longest))
+        Some(draws.delay(max_delay))
     }
 
     pub(super) fn take(&self) -> Option<FaultPointHit> {
         self.pending_hits.borrow_mut().pop_front()
     }
 
-    pub(super) fn has_any(&self) -> bool {
+    pub(super) fn has_hits(&self) -> bool {
         !self.pending_hits.borrow().is_empty()
     }
 }

@@ -38,6 +38,6 @@ mod world;
 pub use fault_points::FaultPointHit;
 pub use overload::Overload;
 pub use site::{ProcessId, ShardId, SiteId, is_in_simulation};
-pub(crate) use site::{fault_point, now, place, random, should_yield, wall};
+pub(crate) use site::{current_site_id, fault_point, now, random, should_yield, wall};
 pub(crate) use tasks::{Task, Tasks};
 pub use world::{Outcome, World};

@@ -32,10 +32,10 @@ pub(super) struct LateTasks {
 
 impl LateTasks {
     pub(super) fn set(&self, shared: &Shared, process: ProcessId, overload: Option<Overload>) {
-        let mut all = self.overloads.borrow_mut();
+        let mut overloads = self.overloads.borrow_mut();
         match overload {
-            Some(overload) => all.insert(process, (overload, shared.number())),
-            None => all.remove(&process),
+            Some(overload) => overloads.insert(process, (overload, shared.number())),
+            None => overloads.remove(&process),
         };
     }
 
@@ -45,12 +45,14 @@ impl LateTasks {
         let Some((overload, salt)) = overloads.get(&ready.site_id.process) else {
             return Some(ready);
         };
-        let lot = fastrand::Rng::with_seed(ready.task ^ (salt << 32)).u64(..overload.one_in);
-        if lot > 0 || ready.has_waited {
+        let roll = fastrand::Rng::with_seed(ready.task ^ (salt << 32)).u64(..overload.one_in);
+        if roll > 0 || ready.has_waited {
             return Some(ready);
         }
         ready.has_waited = true;
-        let at = shared.now().after(shared.draws.delay(overload.max_delay));
+        let at = shared
+            .now()
+            .after(shared.random_streams.delay(overload.max_delay));
         self.waiting.borrow_mut().insert((at, ready.task), ready);
         None
     }
@@ -71,7 +73,7 @@ impl LateTasks {
     /// Releases all delayed tasks of a process.
     pub(super) fn release(&self, shared: &Shared, process: ProcessId) {
         let mut waiting = self.waiting.borrow_mut();
-        let its = waiting.extract_if(.., |_, ready| ready.site_id.process == process);
-        shared.ready.reinsert(its.map(|(_, ready)| ready));
+        let removed = waiting.extract_if(.., |_, ready| ready.site_id.process == process);
+        shared.ready.reinsert(removed.map(|(_, ready)| ready));
     }
 }

@@ -59,13 +59,13 @@ impl RandomStreams {
     /// Returns the duration of a blocking job, roughly log-uniformly distributed.
     pub(super) fn job_time(&self) -> Duration {
         let mut random = self.jobs.borrow_mut();
-        let shortest = MIN_JOB_DURATION * (1 << random.u32(..DOUBLINGS));
-        shortest.mul_f64(1.0 + random.f64())
+        let min_duration = MIN_JOB_DURATION * (1 << random.u32(..DOUBLINGS));
+        min_duration.mul_f64(1.0 + random.f64())
     }
 
-    /// Returns a random delay for a task, up to `longest`.
-    pub(super) fn delay(&self, longest: Duration) -> Duration {
-        longest.mul_f64(self.delays.borrow_mut().f64())
+    /// Returns a random delay for a task, up to `max_delay`.
+    pub(super) fn delay(&self, max_delay: Duration) -> Duration {
+        max_delay.mul_f64(self.delays.borrow_mut().f64())
     }
 
     /// Returns a random number for the simulated program.
@@ -75,12 +75,12 @@ impl RandomStreams {
 
     /// Returns whether the calling task should yield.
     pub(super) fn should_yield(&self) -> bool {
-        if let Some(left) = self.queries_left.get().checked_sub(1) {
-            self.queries_left.set(left);
+        if let Some(remaining) = self.queries_left.get().checked_sub(1) {
+            self.queries_left.set(remaining);
             return false;
         }
-        let left = self.queries.borrow_mut().u32(..MAX_QUERIES);
-        self.queries_left.set(left);
+        let remaining = self.queries.borrow_mut().u32(..MAX_QUERIES);
+        self.queries_left.set(remaining);
         true
     }
 }

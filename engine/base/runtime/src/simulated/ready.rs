@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_task::Runnable;
 
 use super::site::SiteId;
-use crate::doorbell::this_thread;
+use crate::doorbell::current_thread_id;
 
 /// A task that is ready to run.
 pub(super) struct Ready {
@@ -36,7 +36,7 @@ impl ReadyTasks {
     /// Creates the set for a simulation on this thread.
     pub(super) fn new() -> Self {
         Self {
-            thread: this_thread(),
+            thread: current_thread_id(),
             state: Mutex::default(),
         }
     }
@@ -49,7 +49,7 @@ impl ReadyTasks {
         let mut state = self.state();
         let before = state.count;
         state.count += 1;
-        state.is_disturbed |= this_thread() != self.thread;
+        state.is_disturbed |= current_thread_id() != self.thread;
         state.tasks.push(Ready {
             site_id,
             task,
@@ -73,12 +73,12 @@ impl ReadyTasks {
         (count > 0).then(|| state.tasks.swap_remove(choose(count)))
     }
 
-    /// Removes the tasks whose place matches `which`.
-    pub(super) fn take_all(&self, which: impl Fn(SiteId) -> bool) -> Vec<Ready> {
+    /// Removes the tasks whose place matches `filter`.
+    pub(super) fn take_all(&self, filter: impl Fn(SiteId) -> bool) -> Vec<Ready> {
         let mut state = self.state();
         state
             .tasks
-            .extract_if(.., |ready| which(ready.site_id))
+            .extract_if(.., |ready| filter(ready.site_id))
             .collect()
     }
 
@@ -89,7 +89,7 @@ impl ReadyTasks {
 
     /// Removes all tasks of one shard.
     pub(super) fn take_all_of(&self, site_id: SiteId) -> Vec<Ready> {
-        self.take_all(|of| of == site_id)
+        self.take_all(|candidate| candidate == site_id)
     }
 
     pub(super) fn are_none(&self) -> bool {

@@ -11,12 +11,12 @@ use super::ready::Ready;
 use super::site::Site;
 use super::tasks::Tasks;
 use super::trace::Event;
-use crate::home::{Backend, Current, Home};
+use crate::home::{Backend, Current, ShardRuntime};
 
 /// The tasks, timers and runtime state of a simulated shard.
 pub(super) struct Shard {
     pub(super) tasks: Rc<Tasks>,
-    home: Rc<Home>,
+    runtime: Rc<ShardRuntime>,
     /// The shard's thread-local state, stored here while the shard is not running.
     current: Cell<Option<Current>>,
     /// The simulation's ready count at the start of the current turn. The turn ends when all of
@@ -36,12 +36,13 @@ impl Shard {
         let ran = Cell::new(site.shared.now());
         let tasks = Tasks::new(site);
         let backend = Backend::Simulated(Rc::clone(&tasks));
-        let home = Home::new(|_| Ok(backend)).expect("the system provides an event descriptor");
-        let home = Rc::new(home);
+        let runtime =
+            ShardRuntime::new(|_| Ok(backend)).expect("the system provides an event descriptor");
+        let runtime = Rc::new(runtime);
         Self {
             tasks,
-            current: Cell::new(Some(Current::new(&home))),
-            home,
+            current: Cell::new(Some(Current::new(&runtime))),
+            runtime,
             turn: Cell::default(),
             due: Cell::default(),
             alarm: Cell::default(),
@@ -58,14 +59,15 @@ impl Shard {
         let now = self.site().shared.now();
         let before = self.ran.replace(now);
         if before < now {
-            self.home.count(|stats| stats.waited += now.since(before));
+            self.runtime
+                .count(|stats| stats.waited += now.since(before));
         }
         self.site().trace(Event::Poll(ready.task));
-        let inside = self.site().enter(&self.current);
+        let guard = self.site().enter(&self.current);
         counts::poll(self.site().site_id, || {
             ready.runnable.run();
         });
-        drop(inside);
+        drop(guard);
         self.end_turn();
     }
 
@@ -73,17 +75,17 @@ impl Shard {
     fn end_turn(&self) {
         let site = self.site();
         let ready = &site.shared.ready;
-        if self.home.is_turn_awaited() && !ready.any_of_first(self.turn.get(), site.site_id) {
+        if self.runtime.is_turn_awaited() && !ready.any_of_first(self.turn.get(), site.site_id) {
             self.turn.set(ready.count());
-            self.home.wake(site.now(), true, empty());
+            self.runtime.wake(site.now(), true, empty());
         }
     }
 
     /// Returns when the next timer is due.
     pub(super) fn next(&self) -> Option<Moment> {
-        let next = self.home.timers().next()?;
-        let known = self.due.get().filter(|(at, _)| *at == next);
-        let due = known.unwrap_or_else(|| (next, self.site().clock.moment_of(next)));
+        let next = self.runtime.timers().next()?;
+        let cached = self.due.get().filter(|(at, _)| *at == next);
+        let due = cached.unwrap_or_else(|| (next, self.site().clock.moment_of(next)));
         self.due.set(Some(due));
         Some(due.1)
     }
@@ -93,16 +95,16 @@ impl Shard {
         let now = self.site().shared.now();
         if self.next().is_some_and(|due| due <= now) {
             self.site().trace(Event::Timers);
-            self.home.wake(self.site().now(), false, empty());
+            self.runtime.wake(self.site().now(), false, empty());
         }
     }
 
     /// Drops all tasks and returns whether there were any.
     pub(super) fn end_tasks(&self) -> bool {
         let tasks = self.tasks.take_alive();
-        let any = !tasks.is_empty();
-        let _inside = self.site().enter(&self.current);
+        let has_tasks = !tasks.is_empty();
+        let _guard = self.site().enter(&self.current);
         drop(tasks);
-        any
+        has_tasks
     }
 }

@@ -43,7 +43,7 @@ impl SiteId {
 pub(super) struct Shared {
     now: Cell<Moment>,
     numbers: Cell<u64>,
-    pub(super) draws: RandomStreams,
+    pub(super) random_streams: RandomStreams,
     pub(super) trace: Trace,
     pub(super) ready: Arc<ReadyTasks>,
     pub(super) jobs: Jobs,
@@ -53,12 +53,12 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(seed: u64) -> Self {
-        let draws = RandomStreams::new(seed);
+        let random_streams = RandomStreams::new(seed);
         Self {
             now: Cell::default(),
             numbers: Cell::default(),
-            network: Network::new(draws.for_network()),
-            draws,
+            network: Network::new(random_streams.for_network()),
+            random_streams,
             trace: Trace::default(),
             ready: Arc::new(ReadyTasks::new()),
             jobs: Jobs::default(),
@@ -70,7 +70,7 @@ impl Shared {
         self.now.get()
     }
 
-    pub(super) fn go_on_to(&self, moment: Moment) {
+    pub(super) fn advance_to(&self, moment: Moment) {
         assert!(moment >= self.now(), "time must not go backwards");
         if self.now.replace(moment) < moment {
             self.trace.time_advanced();
@@ -130,47 +130,48 @@ impl Site {
             .add(self.shared.now(), self.site_id, event);
     }
 
-    /// Makes this the current context, with `home` as its runtime state, until the guard is
+    /// Makes this the current context, with `runtime` as its runtime state, until the guard is
     /// dropped.
-    pub(super) fn enter<'a>(self: &Rc<Self>, home: &'a Cell<Option<Current>>) -> SiteGuard<'a> {
+    pub(super) fn enter<'a>(self: &Rc<Self>, runtime: &'a Cell<Option<Current>>) -> SiteGuard<'a> {
         SiteGuard {
-            site_before: HERE.replace(Some(Rc::clone(self))),
-            home_before: home::exchange(home.take()),
-            home,
+            previous_site: HERE.replace(Some(Rc::clone(self))),
+            previous_runtime: home::replace_current(runtime.take()),
+            runtime,
         }
     }
 }
 
 /// The guard of [`Site::enter`], which restores the previous context.
 pub(super) struct SiteGuard<'a> {
-    site_before: Option<Rc<Site>>,
-    home_before: Option<Current>,
-    home: &'a Cell<Option<Current>>,
+    previous_site: Option<Rc<Site>>,
+    previous_runtime: Option<Current>,
+    runtime: &'a Cell<Option<Current>>,
 }
 
 impl Drop for SiteGuard<'_> {
     fn drop(&mut self) {
-        self.home.set(home::exchange(self.home_before.take()));
-        let left = HERE.replace(self.site_before.take());
-        drop(left);
+        self.runtime
+            .set(home::replace_current(self.previous_runtime.take()));
+        let exited = HERE.replace(self.previous_site.take());
+        drop(exited);
     }
 }
 
 /// Calls `query` with the current context. Returns `None` outside of a simulation.
-fn here<T>(query: impl FnOnce(&Site) -> T) -> Option<T> {
-    let response = HERE.try_with(|here| here.borrow().as_deref().map(query));
+fn with_current_site<T>(query: impl FnOnce(&Site) -> T) -> Option<T> {
+    let response = HERE.try_with(|current| current.borrow().as_deref().map(query));
     response.ok().flatten()
 }
 
 /// Returns whether the caller runs in a simulation.
 #[must_use]
 pub fn is_in_simulation() -> bool {
-    here(|_| ()).is_some()
+    with_current_site(|_| ()).is_some()
 }
 
 /// Returns the shared state of the current simulation, if any.
 pub(super) fn try_shared() -> Option<Rc<Shared>> {
-    here(|site| Rc::clone(&site.shared))
+    with_current_site(|site| Rc::clone(&site.shared))
 }
 
 /// Returns the shared state of the current simulation.
@@ -183,7 +184,7 @@ pub(super) fn shared() -> Rc<Shared> {
 
 pub(crate) fn now() -> Option<Instant> {
     count(Cost::ClockRead);
-    here(|site| {
+    with_current_site(|site| {
         site.shared.trace.count_clock_read(site.site_id);
         site.now()
     })
@@ -191,28 +192,28 @@ pub(crate) fn now() -> Option<Instant> {
 
 pub(crate) fn wall() -> Option<Duration> {
     count(Cost::ClockRead);
-    here(|site| site.clock.wall(site.shared.now()))
+    with_current_site(|site| site.clock.wall(site.shared.now()))
 }
 
 pub(crate) fn random() -> Option<u64> {
-    here(|site| site.shared.draws.value())
+    with_current_site(|site| site.shared.random_streams.value())
 }
 
-pub(crate) fn place() -> Option<SiteId> {
-    here(|site| site.site_id)
+pub(crate) fn current_site_id() -> Option<SiteId> {
+    with_current_site(|site| site.site_id)
 }
 
 /// Returns the delay for a task that reaches this fault point, if any.
 pub(crate) fn fault_point(name: &'static str) -> Option<Duration> {
-    here(|site| {
+    with_current_site(|site| {
         let (shared, process) = (&site.shared, site.site_id.process);
         shared
             .fault_points
-            .begin(FaultPointHit { process, name }, &shared.draws)
+            .begin(FaultPointHit { process, name }, &shared.random_streams)
     })?
 }
 
 /// Returns whether [`crate::is_over`] should return true regardless of the time.
 pub(crate) fn should_yield() -> bool {
-    here(|site| site.shared.draws.should_yield()).unwrap_or_default()
+    with_current_site(|site| site.shared.random_streams.should_yield()).unwrap_or_default()
 }

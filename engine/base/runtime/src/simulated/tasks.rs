@@ -45,9 +45,9 @@ impl Tasks {
     ) -> Task<T> {
         let mut alive = self.alive.borrow_mut();
         let entry = alive.vacant_entry();
-        let ends = TaskGuard(Rc::clone(self), entry.key());
+        let guard = TaskGuard(Rc::clone(self), entry.key());
         let task = async move {
-            let _ends = ends;
+            let _ends = guard;
             task.await
         };
         let (site_id, number) = (self.site.site_id, self.site.shared.number());
@@ -71,7 +71,7 @@ impl Tasks {
 
     /// Returns whether the shard has no pending blocking jobs.
     pub(crate) fn is_blocking_pool_idle(&self) -> bool {
-        self.site.shared.jobs.are_none_of(&self.site)
+        self.site.shared.jobs.is_idle(&self.site)
     }
 
     /// Takes all live tasks so that they can be dropped. Dropping them may spawn others.

@@ -53,7 +53,7 @@ impl Trace {
         self.hash.get()
     }
 
-    pub(super) fn all_polls(&self) -> u64 {
+    pub(super) fn total_polls(&self) -> u64 {
         self.all_polls.get()
     }
 

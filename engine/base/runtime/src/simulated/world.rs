@@ -27,7 +27,7 @@ pub struct World {
     paused: RefCell<BTreeMap<ProcessId, Vec<Ready>>>,
     /// The next timer of each shard that is not paused, soonest first.
     alarms: RefCell<BTreeSet<(Moment, ProcessId, ShardId)>>,
-    late: LateTasks,
+    late_tasks: LateTasks,
 }
 
 impl World {
@@ -42,7 +42,7 @@ impl World {
             shards: RefCell::default(),
             paused: RefCell::default(),
             alarms: RefCell::default(),
-            late: LateTasks::default(),
+            late_tasks: LateTasks::default(),
         }
     }
 
@@ -67,19 +67,19 @@ impl World {
         outcome
     }
 
-    /// Runs the simulation until `holds` returns true, for at most `time`. Returns whether it did.
+    /// Runs the simulation until `condition` returns true, for at most `time`. Returns whether it did.
     ///
-    /// `holds` is called whenever no task is ready, before time advances.
+    /// `condition` is called whenever no task is ready, before time advances.
     ///
     /// # Panics
     /// If a task panics, the tasks are livelocked, or another thread wakes a task. The seed is
     /// printed.
-    pub fn run_until(&self, time: Duration, mut holds: impl FnMut() -> bool) -> bool {
+    pub fn run_until(&self, time: Duration, mut condition: impl FnMut() -> bool) -> bool {
         let _reporter = SeedReporter(self);
         let end = self.shared.now().after(time);
         loop {
             while self.run_one() {}
-            if holds() {
+            if condition() {
                 return true;
             }
             if !self.advance(end) {
@@ -117,10 +117,10 @@ impl World {
     }
 
     fn end_by(&self, process: ProcessId, has_power: bool) {
-        let calls = site::place().map(|site_id| site_id.process);
+        let calls = site::current_site_id().map(|site_id| site_id.process);
         assert!(calls != Some(process), "a process cannot terminate itself");
         self.resume(process);
-        self.late.release(&self.shared, process);
+        self.late_tasks.release(&self.shared, process);
         self.shared.network.end(&self.shared, process, has_power);
         let shards: Vec<_> = self.shards_of(process);
         for shard in &shards {
@@ -130,11 +130,11 @@ impl World {
         // Dropping tasks on one shard may wake or spawn tasks on another.
         while shards
             .iter()
-            .fold(false, |any, shard| shard.end_tasks() | any)
+            .fold(false, |has_tasks, shard| shard.end_tasks() | has_tasks)
         {}
         self.shared.jobs.end(process);
         let mut running = self.shards.borrow_mut();
-        running.retain(|(of, _), _| *of != process);
+        running.retain(|(owner, _), _| *owner != process);
     }
 
     /// Suspends a process while time and the other processes continue.
@@ -163,25 +163,25 @@ impl World {
     }
 
     fn notify_network_of_pause(&self, process: ProcessId, is_paused: bool) {
-        let all: Vec<_> = self.clocks.borrow().keys().copied().collect();
+        let processes: Vec<_> = self.clocks.borrow().keys().copied().collect();
         let network = &self.shared.network;
-        network.pause(&self.shared, process, &all, is_paused);
+        network.pause(&self.shared, process, &processes, is_paused);
     }
 
     /// Sets or clears the overload of a process. The setting persists across restarts.
     pub fn overload(&self, process: ProcessId, overload: Option<Overload>) {
-        self.late.set(&self.shared, process, overload);
+        self.late_tasks.set(&self.shared, process, overload);
     }
 
     /// Sets the maximum delay at the [`crate::fault_point`] with this name, or disables it.
-    pub fn set_fault_point(&self, name: &'static str, longest: Option<Duration>) {
-        self.shared.fault_points.set(name, longest);
+    pub fn set_fault_point(&self, name: &'static str, max_delay: Option<Duration>) {
+        self.shared.fault_points.set(name, max_delay);
     }
 
     /// Returns whether [`World::take_fault_point_hit`] would return an arrival.
     #[must_use]
     pub fn has_fault_point_hit(&self) -> bool {
-        self.shared.fault_points.has_any()
+        self.shared.fault_points.has_hits()
     }
 
     /// Takes the oldest unreported arrival at a fault point.
@@ -230,13 +230,13 @@ impl World {
     /// Returns the total number of polls. Idle tasks are not polled.
     #[must_use]
     pub fn polls(&self) -> u64 {
-        self.shared.trace.all_polls()
+        self.shared.trace.total_polls()
     }
 
     fn clock(&self, process: ProcessId) -> Rc<Clock> {
         let mut clocks = self.clocks.borrow_mut();
-        let draws = &self.shared.draws;
-        let draw = || Rc::new(draws.for_clock(|random| Clock::draw(self.started_at, random)));
+        let draws = &self.shared.random_streams;
+        let draw = || Rc::new(draws.for_clock(|random| Clock::random(self.started_at, random)));
         Rc::clone(clocks.entry(process).or_insert_with(draw))
     }
 
@@ -252,22 +252,22 @@ impl World {
 
     fn shards_of(&self, process: ProcessId) -> Vec<Rc<Shard>> {
         let shards = self.shards.borrow();
-        let its = shards.iter().filter(|((of, _), _)| *of == process);
-        its.map(|(_, shard)| Rc::clone(shard)).collect()
+        let matching = shards.iter().filter(|((owner, _), _)| *owner == process);
+        matching.map(|(_, shard)| Rc::clone(shard)).collect()
     }
 
     /// Runs one ready task and returns whether there was one.
     fn run_one(&self) -> bool {
-        self.set_paused_aside();
-        let draws = &self.shared.draws;
+        self.remove_paused_tasks();
+        let draws = &self.shared.random_streams;
         let Some(next) = self.shared.ready.take(|count| draws.next_of(count)) else {
             return false;
         };
-        let Some(next) = self.late.hold(&self.shared, next) else {
+        let Some(next) = self.late_tasks.hold(&self.shared, next) else {
             return true;
         };
-        let of = (next.site_id.process, next.site_id.shard);
-        let shard = self.shards.borrow().get(&of).map(Rc::clone);
+        let key = (next.site_id.process, next.site_id.shard);
+        let shard = self.shards.borrow().get(&key).map(Rc::clone);
         let shard = shard.expect("a shard ends after its tasks");
         shard.run(next);
         self.set_alarm(&shard, shard.next());
@@ -275,13 +275,13 @@ impl World {
     }
 
     /// Removes the tasks of paused processes from the ready set.
-    fn set_paused_aside(&self) {
+    fn remove_paused_tasks(&self) {
         for (process, waiting) in &mut *self.paused.borrow_mut() {
-            let its = self
+            let paused_tasks = self
                 .shared
                 .ready
                 .take_all(|site_id| site_id.process == *process);
-            waiting.extend(its);
+            waiting.extend(paused_tasks);
         }
     }
 
@@ -314,7 +314,7 @@ impl World {
     /// Advances time to the next event, or to `end` if there is none before it. Returns whether
     /// there was an event.
     fn advance(&self, end: Moment) -> bool {
-        self.set_paused_aside();
+        self.remove_paused_tasks();
         if !self.shared.ready.are_none() {
             // The `holds` callback has started or ended something.
             return true;
@@ -322,9 +322,9 @@ impl World {
         let next = self.next().filter(|next| *next <= end);
         // The timers of a resumed process may be overdue.
         let now = next.unwrap_or(end).max(self.shared.now());
-        self.shared.go_on_to(now);
+        self.shared.advance_to(now);
         self.wake_timers(now);
-        self.late.run_due(&self.shared);
+        self.late_tasks.run_due(&self.shared);
         self.shared.jobs.run_due(now);
         self.shared.network.run_due(&self.shared);
         next.is_some()
@@ -334,8 +334,8 @@ impl World {
     fn next(&self) -> Option<Moment> {
         let timer = self.alarms.borrow().first().map(|(at, ..)| *at);
         let Shared { jobs, network, .. } = &*self.shared;
-        let all = [timer, jobs.next(), network.next(), self.late.next()];
-        all.into_iter().flatten().min()
+        let deadlines = [timer, jobs.next(), network.next(), self.late_tasks.next()];
+        deadlines.into_iter().flatten().min()
     }
 }
 

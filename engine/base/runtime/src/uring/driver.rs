@@ -11,7 +11,7 @@ use glommio::timer::Timer;
 use glommio::{Latency, Shares};
 
 use super::{Ring, is_own_executor};
-use crate::home::{Backend, Home};
+use crate::home::{Backend, ShardRuntime};
 use crate::spin::Spinning;
 
 /// Maximum delay for glommio's own rings, timers and cross-thread wake-ups while the executor naps.
@@ -25,9 +25,9 @@ pub(crate) const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long the executor keeps napping after its last event before it parks, which costs about 17
 /// system calls. A nap needs a limit because glommio counts it as run time, and its accounting
 /// overflows after 73 minutes.
-const BUSY: Duration = Duration::from_secs(60);
+const PARK_DELAY: Duration = Duration::from_secs(60);
 
-/// Replaces [`BUSY`] where [`SHORT_POLL_INTERVAL`] applies.
+/// Replaces [`PARK_DELAY`] where [`SHORT_POLL_INTERVAL`] applies.
 const SHORT_BUSY: Duration = Duration::from_millis(10);
 
 /// The delay of a timer that makes glommio run one loop iteration without sleeping, because it
@@ -35,10 +35,10 @@ const SHORT_BUSY: Duration = Duration::from_millis(10);
 const ROUND: Duration = Duration::from_nanos(500);
 
 /// Starts the driver of a ring on the current executor.
-pub(crate) fn start(home: &Rc<Home>) {
+pub(crate) fn start(runtime: &Rc<ShardRuntime>) {
     let executor = glommio::executor();
     let queue = executor.create_task_queue(Shares::Static(1), Latency::NotImportant, "ring");
-    let driver = drive(Rc::clone(home));
+    let driver = drive(Rc::clone(runtime));
     glommio::spawn_local_into(driver, queue)
         .expect("the queue was just created")
         .detach();
@@ -49,7 +49,7 @@ enum Next {
     /// Let the woken tasks run.
     Yield,
     /// Let glommio poll its own rings and timers.
-    Look,
+    Poll,
     /// Let glommio sleep, because the shard is idle or a task waits on glommio's rings.
     Park,
 }
@@ -58,39 +58,39 @@ struct Driver {
     /// When glommio last polled its own rings.
     polled_at: Instant,
     /// The time of the last event.
-    busy: Instant,
+    last_event_at: Instant,
     spinning: Spinning,
     /// A reusable buffer for the wakers that other threads post.
     posted: Vec<Waker>,
 }
 
-async fn drive(home: Rc<Home>) {
-    let Backend::Uring(ring) = &home.backend else {
+async fn drive(runtime: Rc<ShardRuntime>) {
+    let Backend::Uring(ring) = &runtime.backend else {
         return;
     };
     let now = Instant::now();
     let mut driver = Driver {
         polled_at: now,
-        busy: now,
+        last_event_at: now,
         spinning: Spinning::default(),
         posted: Vec::new(),
     };
     loop {
-        let (next, now) = driver.step(&home, ring, Instant::now());
+        let (next, now) = driver.step(&runtime, ring, Instant::now());
         ring.submit();
         ring.fallback_timers.set(now);
         match next {
             Next::Yield => yield_to_ready().await,
-            Next::Look => {
+            Next::Poll => {
                 round(ROUND).await;
                 driver.polled_at = Instant::now();
             }
             Next::Park => {
-                let next = home.timers().next();
-                if home.doorbell.begin_nap() {
+                let next = runtime.timers().next();
+                if runtime.doorbell.begin_nap() {
                     ring.park(next).await;
                 }
-                home.doorbell.end_nap();
+                runtime.doorbell.end_nap();
                 yield_to_ready().await;
                 driver.polled_at = Instant::now();
             }
@@ -128,46 +128,55 @@ async fn round(mut time: Duration) {
 
 impl Driver {
     /// Returns the next action and the current time. Called after all other tasks have run.
-    fn step(&mut self, home: &Home, ring: &Ring, mut now: Instant) -> (Next, Instant) {
-        let (check, park) = match is_own_executor() {
-            true => (self.polled_at + POLL_INTERVAL, self.busy + BUSY),
-            false => (self.polled_at + SHORT_POLL_INTERVAL, self.busy + SHORT_BUSY),
+    fn step(&mut self, runtime: &ShardRuntime, ring: &Ring, mut now: Instant) -> (Next, Instant) {
+        let (check, park_at) = match is_own_executor() {
+            true => (
+                self.polled_at + POLL_INTERVAL,
+                self.last_event_at + PARK_DELAY,
+            ),
+            false => (
+                self.polled_at + SHORT_POLL_INTERVAL,
+                self.last_event_at + SHORT_BUSY,
+            ),
         };
         ring.defers_writes.set(false);
-        if home.is_turn_awaited() {
+        if runtime.is_turn_awaited() {
             // No nap will submit the entries, and their events must precede the task that yielded.
             ring.submit();
         }
         loop {
-            let was_rung = home.doorbell.take_rung();
+            let was_rung = runtime.doorbell.take_rung();
             if was_rung {
-                home.doorbell.wake_posted(&mut self.posted);
+                runtime.doorbell.wake_posted(&mut self.posted);
             }
-            let woke = ring.collect(home, now) || was_rung;
-            if woke {
-                self.busy = now;
+            let has_woken = ring.collect(runtime, now) || was_rung;
+            if has_woken {
+                self.last_event_at = now;
             }
             if now >= check {
-                return (Next::Look, now);
+                return (Next::Poll, now);
             }
-            if woke || !ring.ready.is_empty() {
+            if has_woken || !ring.ready.is_empty() {
                 return (Next::Yield, now);
             }
-            if ring.is_awaited_elsewhere() || now >= park || !ring.can_nap {
+            if ring.has_glommio_waiters() || now >= park_at || !ring.can_nap {
                 return (Next::Park, now);
             }
-            let until = check.min(park);
-            let until = home.timers().next().map_or(until, |next| next.min(until));
-            match home.awake_until(now) {
-                Some(awake) if self.spinning.may_begin(now) => {
+            let until = check.min(park_at);
+            let until = runtime
+                .timers()
+                .next()
+                .map_or(until, |next| next.min(until));
+            match runtime.awake_until(now) {
+                Some(awake_until) if self.spinning.may_begin(now) => {
                     ring.submit();
-                    let has_events = || ring.has_completions() || home.doorbell.is_rung();
-                    self.spinning.spin(now, awake.min(until), has_events);
+                    let has_events = || ring.has_completions() || runtime.doorbell.is_rung();
+                    self.spinning.spin(now, awake_until.min(until), has_events);
                 }
-                _ => ring.nap(&home.doorbell, until.saturating_duration_since(now)),
+                _ => ring.nap(&runtime.doorbell, until.saturating_duration_since(now)),
             }
             let before = std::mem::replace(&mut now, Instant::now());
-            home.count(|stats| stats.waited += now - before);
+            runtime.count(|stats| stats.waited += now - before);
         }
     }
 }
@@ -201,18 +210,18 @@ mod tests {
                 for _ in 0..100 {
                     let ran = Rc::<Cell<bool>>::default();
                     let other = Rc::clone(&ran);
-                    let waits = async move {
+                    let waiter = async move {
                         Timer::new(Duration::from_micros(50)).await;
                         other.set(true);
                     };
                     // Runs during the round, so that both timers have expired when glommio polls
                     // them.
-                    let works = async { std::thread::sleep(Duration::from_micros(100)) };
-                    glommio::spawn_local_into(waits, others)
+                    let worker = async { std::thread::sleep(Duration::from_micros(100)) };
+                    glommio::spawn_local_into(waiter, others)
                         .expect("the queue was just created")
                         .detach();
                     glommio::executor().yield_task_queue_now().await;
-                    glommio::spawn_local_into(works, others)
+                    glommio::spawn_local_into(worker, others)
                         .expect("the queue was just created")
                         .detach();
                     round(ROUND).await;

@@ -72,7 +72,7 @@ pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
     let mut awaiting = None;
     poll_fn(|cx| {
         let task = awaiting.insert(Arc::new(cx.waker().clone()));
-        let waker = Waker::from(Arc::new(Setting(Arc::downgrade(task))));
+        let waker = Waker::from(Arc::new(ArmingWaker(Arc::downgrade(task))));
         future.as_mut().poll(&mut Context::from_waker(&waker))
     })
     .await
@@ -80,14 +80,14 @@ pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
 
 /// A waker that sets the backstop. It does nothing after the wait has ended, because the shard may
 /// be idle again.
-struct Setting(Weak<Waker>);
+struct ArmingWaker(Weak<Waker>);
 
-impl Wake for Setting {
+impl Wake for ArmingWaker {
     fn wake(self: Arc<Self>) {
         let Some(task) = self.0.upgrade() else { return };
-        if let Some(home) = existing()
-            && let Backend::Uring(ring) = &home.backend
-            && ring.is_of_this_executor()
+        if let Some(runtime) = existing()
+            && let Backend::Uring(ring) = &runtime.backend
+            && ring.belongs_to_current_executor()
         {
             ring.fallback_timers.set(Instant::now());
         }

@@ -12,7 +12,7 @@
 //!
 //! Meanwhile, glommio's own timers and cross-thread wake-ups are checked once per `POLL_INTERVAL`. A shard
 //! depends on neither, because the wakers of its tasks ring its doorbell. An application's own tasks use
-//! [`crate::across`] for messages from other threads, and [`elsewhere`] for glommio's files and
+//! [`crate::across`] for messages from other threads, and [`on_glommio`] for glommio's files and
 //! channels. After a period without events the driver *parks*: it lets glommio sleep and watch the
 //! ring for completions. An idle executor therefore sleeps without a timer.
 //!
@@ -42,7 +42,7 @@ use glommio::net::TcpStream;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
 use crate::doorbell::Doorbell;
-use crate::home::{Backend, Home, current};
+use crate::home::{Backend, ShardRuntime, current};
 use crate::operation::{Operations, Request};
 use fallback_timers::FallbackTimers;
 use task_waker::ReadyTasks;
@@ -101,7 +101,7 @@ pub(crate) struct Ring {
     /// A reusable buffer of completions, empty outside of `collect`.
     done: RefCell<Vec<(u64, i32)>>,
     /// The number of futures that wait on glommio's rings.
-    elsewhere: Cell<usize>,
+    glommio_waiters: Cell<usize>,
     /// The driver's waker while it is parked.
     parked: RefCell<Option<Waker>>,
     /// The parked driver's timeout. The kernel reads it from this field.
@@ -126,7 +126,7 @@ impl Ring {
             ready: ReadyTasks::new(doorbell),
             uring: RefCell::new(Some(uring)),
             done: RefCell::default(),
-            elsewhere: Cell::default(),
+            glommio_waiters: Cell::default(),
             parked: RefCell::default(),
             deadline: Cell::default(),
             fallback_timers: FallbackTimers::default(),
@@ -138,7 +138,7 @@ impl Ring {
         Ok(ring)
     }
 
-    pub(crate) fn is_of_this_executor(&self) -> bool {
+    pub(crate) fn belongs_to_current_executor(&self) -> bool {
         self.executor == glommio::executor().id()
     }
 
@@ -168,7 +168,7 @@ impl Ring {
 
     pub(crate) fn scale_workers(&self, factor: usize) {
         if let Some(uring) = self.uring.borrow().as_ref() {
-            have_workers(uring, WORKERS * factor as u32);
+            ensure_workers(uring, WORKERS * factor as u32);
         }
     }
 
@@ -201,7 +201,7 @@ impl Ring {
     }
 
     /// Collects completions and wakes their tasks. Returns whether any task was woken.
-    fn collect(&self, home: &Home, now: Instant) -> bool {
+    fn collect(&self, runtime: &ShardRuntime, now: Instant) -> bool {
         let mut done = self.done.take();
         if let Some(uring) = &mut *self.uring.borrow_mut() {
             if uring.submission().taskrun() {
@@ -229,13 +229,13 @@ impl Ring {
             }
             mark => Some((key_of(mark), result)),
         });
-        let woke = home.wake(now, true, operations);
+        let has_woken = runtime.wake(now, true, operations);
         self.done.replace(done);
         if doorbell_poll_ended {
-            home.doorbell.silence();
-            self.await_doorbell(&home.doorbell);
+            runtime.doorbell.drain();
+            self.await_doorbell(&runtime.doorbell);
         }
-        woke
+        has_woken
     }
 
     fn await_doorbell(&self, doorbell: &Doorbell) {
@@ -253,8 +253,8 @@ impl Ring {
         uring.submission().taskrun() || !uring.completion().is_empty()
     }
 
-    fn is_awaited_elsewhere(&self) -> bool {
-        self.elsewhere.get() > 0
+    fn has_glommio_waiters(&self) -> bool {
+        self.glommio_waiters.get() > 0
     }
 
     /// Submits the queued entries and sleeps for `time`, or until a completion arrives or the doorbell
@@ -341,12 +341,12 @@ impl Ring {
         // Submit pending closes. Those files would otherwise stay open and locked until the process
         // exits.
         submit(&mut uring);
-        while operations.borrow().have_memory() {
+        while operations.borrow().holds_buffers() {
             let _ = uring.submit_and_wait(1);
             let completions = uring.completion();
             for done in completions.filter(|done| done.user_data() < WAKE_UP) {
                 let key = key_of(done.user_data());
-                let mut done = operations.borrow_mut().done(key, done.result());
+                let mut done = operations.borrow_mut().complete(key, done.result());
                 std::mem::forget(done.waker.take());
             }
         }
@@ -365,10 +365,10 @@ fn entry_of(request: Request) -> squeue::Entry {
         }
         Request::Read {
             file,
-            into,
+            buffer,
             len,
             at,
-        } => opcode::Read::new(types::Fd(file), into, len)
+        } => opcode::Read::new(types::Fd(file), buffer, len)
             .offset(at)
             .build(),
         Request::Write {
@@ -379,8 +379,11 @@ fn entry_of(request: Request) -> squeue::Entry {
         } => opcode::Write::new(types::Fd(file), from, len)
             .offset(at)
             .build(),
-        Request::Sync { file, all } => {
-            let flags = match all {
+        Request::Sync {
+            file,
+            with_metadata,
+        } => {
+            let flags = match with_metadata {
                 true => types::FsyncFlags::empty(),
                 false => types::FsyncFlags::DATASYNC,
             };
@@ -413,7 +416,7 @@ fn set_up() -> io::Result<IoUring> {
     let mut quiet = builder.clone();
     quiet.setup_coop_taskrun().setup_taskrun_flag();
     let uring = quiet.build(ENTRIES).or_else(|_| builder.build(ENTRIES))?;
-    have_workers(&uring, WORKERS);
+    ensure_workers(&uring, WORKERS);
     let mut watched = libc::pollfd {
         fd: uring.as_raw_fd(),
         events: libc::POLLIN,
@@ -427,7 +430,7 @@ fn set_up() -> io::Result<IoUring> {
 }
 
 /// Raises this thread's limit of kernel workers, across all its rings, to `workers`.
-fn have_workers(uring: &IoUring, workers: u32) {
+fn ensure_workers(uring: &IoUring, workers: u32) {
     let submitter = uring.submitter();
     // Zeros leave the limits unchanged and return their current values.
     let mut max = [0, 0];
@@ -439,13 +442,13 @@ fn have_workers(uring: &IoUring, workers: u32) {
 
 /// Awaits a future that completes on glommio's own rings, and makes the driver park so that they
 /// are watched.
-pub async fn elsewhere<F: Future>(future: F) -> F::Output {
-    struct Awaited(Rc<Home>);
+pub async fn on_glommio<F: Future>(future: F) -> F::Output {
+    struct Awaited(Rc<ShardRuntime>);
     impl Awaited {
         fn add(&self, change: isize) {
             if let Backend::Uring(ring) = &self.0.backend {
-                let count = ring.elsewhere.get().saturating_add_signed(change);
-                ring.elsewhere.set(count);
+                let count = ring.glommio_waiters.get().saturating_add_signed(change);
+                ring.glommio_waiters.set(count);
             }
         }
     }

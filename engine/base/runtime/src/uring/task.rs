@@ -43,8 +43,8 @@ pub(crate) fn spawn<T: 'static>(
 /// Prepares an executor's main task. glommio holds its handle, so one waker is leaked to keep the
 /// invariant.
 pub(super) fn main_task<F: Future + Unpin>(future: F) -> impl Future<Output = F::Output> {
-    let home = current();
-    let Backend::Uring(ring) = &home.backend else {
+    let runtime = current();
+    let Backend::Uring(ring) = &runtime.backend else {
         unreachable!("a glommio executor has a ring");
     };
     let task = ring.ready.track(future);
@@ -87,8 +87,8 @@ mod tests {
     #[test]
     fn a_task_that_has_ended_does_not_count_as_ready() {
         let test = async {
-            let home = current();
-            let Backend::Uring(ring) = &home.backend else {
+            let runtime = current();
+            let Backend::Uring(ring) = &runtime.backend else {
                 unreachable!("the test runs on io_uring");
             };
             let cancelled = crate::spawn(Class::Foreground, pending::<()>());

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::doorbell::{Doorbell, post, this_thread};
+use crate::doorbell::{Doorbell, current_thread_id, post};
 
 /// The state that the wakers of an executor share.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl ReadyTasks {
     pub(crate) fn new(doorbell: &Arc<Doorbell>) -> Arc<Self> {
         Arc::new(Self {
             doorbell: Arc::downgrade(doorbell),
-            thread: this_thread(),
+            thread: current_thread_id(),
             count: AtomicUsize::new(0),
         })
     }
@@ -106,7 +106,7 @@ impl TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        if this_thread() == self.tasks.thread {
+        if current_thread_id() == self.tasks.thread {
             self.schedule();
         } else if let Some(doorbell) = self.tasks.doorbell.upgrade() {
             post(doorbell, Waker::from(self));
@@ -114,7 +114,7 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        match this_thread() == self.tasks.thread {
+        match current_thread_id() == self.tasks.thread {
             true => self.schedule(),
             false => Arc::clone(self).wake(),
         }

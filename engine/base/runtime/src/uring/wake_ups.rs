@@ -24,8 +24,8 @@ pub(super) struct WakeUps {
 /// Runs `wake`. On io_uring, the sleeping shards whose tasks it wakes through [`crate::across`] are
 /// woken when it returns, with one system call. `wake` must not wait for them.
 pub fn wake_batch(wake: impl FnOnce()) {
-    let home = existing();
-    match home.as_ref().map(|home| &home.backend) {
+    let runtime = existing();
+    match runtime.as_ref().map(|runtime| &runtime.backend) {
         Some(Backend::Uring(ring)) => {
             let was_collecting = ring.wake_ups.is_collecting.replace(true);
             wake();

@@ -35,7 +35,7 @@ enum Rule {
 
 #[derive(Clone, Copy, Debug)]
 enum Case {
-    Kept,
+    Unchanged,
     Lower,
     Upper,
 }
@@ -145,7 +145,7 @@ impl Rule {
         let (case, rest) = match rest.as_bytes().first() {
             Some(b'L') => (Case::Lower, &rest[1..]),
             Some(b'U') => (Case::Upper, &rest[1..]),
-            _ => (Case::Kept, rest),
+            _ => (Case::Unchanged, rest),
         };
         let compiled = Pattern::new(pattern).map_err(|reason| MappingError::Pattern {
             pattern: pattern.to_owned(),
@@ -170,7 +170,7 @@ impl Rule {
         };
         let name = expand(replacement, &pattern.captures(subject)?);
         Some(match case {
-            Case::Kept => name,
+            Case::Unchanged => name,
             Case::Lower => name.to_lowercase(),
             Case::Upper => name.to_uppercase(),
         })
@@ -331,9 +331,9 @@ mod tests {
                 "{pattern}"
             );
         }
-        let many = vec!["DEFAULT"; MAX_RULES + 1].join(",");
+        let too_many = vec!["DEFAULT"; MAX_RULES + 1].join(",");
         assert_eq!(
-            PrincipalMapping::parse(&many).unwrap_err(),
+            PrincipalMapping::parse(&too_many).unwrap_err(),
             MappingError::TooMany
         );
     }

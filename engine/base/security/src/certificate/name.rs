@@ -86,26 +86,26 @@ fn component_text(attributes: &[Attribute<'_>]) -> Option<String> {
 
 fn attribute_text(attribute: &Attribute<'_>) -> Option<String> {
     let (id, encoded) = (attribute.id.as_slice(), attribute.encoded);
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == id);
+    let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == id);
     let text = std::str::from_utf8(&attribute.value).ok();
     // Other values would be ambiguous as text, so they are written in RFC 2253's hexadecimal form.
     let text = text.filter(|_| encoded.first().is_some_and(|tag| STRINGS.contains(tag)));
     match (keyword, text) {
         (Some((_, keyword)), Some(text)) => Some(format!("{keyword}={}", escaped(text))),
         (Some((_, keyword)), None) => Some(format!("{keyword}=#{}", hex(encoded))),
-        (None, _) => Some(format!("{}=#{}", numbers(id)?, hex(encoded))),
+        (None, _) => Some(format!("{}=#{}", dotted_decimal(id)?, hex(encoded))),
     }
 }
 
 fn escaped(text: &str) -> String {
     let is_space = |c: char| matches!(c, ' ' | '\r');
-    let starts = text.len() - text.trim_start_matches(is_space).len();
-    let ends = text.trim_end_matches(is_space).len();
+    let start = text.len() - text.trim_start_matches(is_space).len();
+    let end = text.trim_end_matches(is_space).len();
     let mut escaped = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
         match c {
             '\0' => escaped.push_str("\\00"),
-            c if ESCAPED.contains(c) || at < starts || at >= ends => escaped.extend(['\\', c]),
+            c if ESCAPED.contains(c) || at < start || at >= end => escaped.extend(['\\', c]),
             c => escaped.push(c),
         }
     }
@@ -114,7 +114,7 @@ fn escaped(text: &str) -> String {
 
 /// Formats an object id in dotted decimal form. Each byte holds seven bits, and the first two
 /// numbers are encoded as one.
-fn numbers(id: &[u8]) -> Option<String> {
+fn dotted_decimal(id: &[u8]) -> Option<String> {
     let (mut text, mut number) = (String::new(), 0_u64);
     for (at, byte) in id.iter().enumerate() {
         number = number.checked_mul(0x80)? + u64::from(byte & 0x7f);
@@ -166,15 +166,15 @@ mod tests {
     #[test]
     fn names_are_written_as_java_writes_them() {
         let (country, organization, common) = (&KEYWORDS[1].0, &KEYWORDS[5].0, &KEYWORDS[0].0);
-        let whole = name(&[
+        let encoded = name(&[
             attribute(country, 0x13, b"DE"),
             attribute(organization, 0x0c, "Müller, Söhne #1".as_bytes()),
             attribute(common, 0x0c, b" a=b\0 "),
         ]);
         let text = "CN=\\ a\\=b\\00\\ ,O=Müller\\, Söhne \\#1,C=DE";
-        assert_eq!(distinguished_name(&whole).as_deref(), Ok(text));
+        assert_eq!(distinguished_name(&encoded).as_deref(), Ok(text));
         assert_eq!(
-            distinguished_name(&tlv(SEQUENCE, &whole)).as_deref(),
+            distinguished_name(&tlv(SEQUENCE, &encoded)).as_deref(),
             Ok(text)
         );
         // An email address has no keyword in RFC 2253, and a BMPString is not UTF-8.
@@ -233,12 +233,15 @@ mod tests {
 
     #[test]
     fn broken_names_are_rejected() {
-        let whole = name(&[attribute(KEYWORDS[0].0, 0x0c, b"alice")]);
-        for len in 1..whole.len() {
-            assert_eq!(distinguished_name(&whole[..len]), Err(NameError::Malformed));
+        let encoded = name(&[attribute(KEYWORDS[0].0, 0x0c, b"alice")]);
+        for len in 1..encoded.len() {
+            assert_eq!(
+                distinguished_name(&encoded[..len]),
+                Err(NameError::Malformed)
+            );
         }
         for (at, byte) in [(0, SEQUENCE), (1, 0x80), (1, 0x7f), (2, SET), (4, 5)] {
-            let mut broken = whole.clone();
+            let mut broken = encoded.clone();
             broken[at] = byte;
             assert!(distinguished_name(&broken).is_err(), "{at}");
         }

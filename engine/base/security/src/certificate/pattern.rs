@@ -11,7 +11,7 @@ const MAX_SIZE: usize = 1 << 20;
 /// A pattern that must match a whole text.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
-    whole: Regex,
+    anchored: Regex,
     required: Vec<Regex>,
     forbidden: Vec<Regex>,
 }
@@ -35,9 +35,9 @@ impl Pattern {
         }
         let rest = tokens.concat();
         // Compiled alone first, because unbalanced parentheses would escape the anchors.
-        let whole = compile(&rest).and_then(|_| compile(&format!("^(?:{rest})$")))?;
+        let anchored = compile(&rest).and_then(|_| compile(&format!("^(?:{rest})$")))?;
         Ok(Self {
-            whole,
+            anchored,
             required,
             forbidden,
         })
@@ -46,7 +46,7 @@ impl Pattern {
     pub(super) fn captures<'a>(&self, text: &'a str) -> Option<Captures<'a>> {
         let matches = |it: &Regex| it.is_match(text);
         let is_allowed = self.required.iter().all(matches) && !self.forbidden.iter().any(matches);
-        self.whole.captures(text).filter(|_| is_allowed)
+        self.anchored.captures(text).filter(|_| is_allowed)
     }
 }
 

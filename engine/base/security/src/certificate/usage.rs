@@ -14,7 +14,7 @@ const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
 const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
 
 /// The extensions that [`Certificate::end_entity`] leaves out.
-const CHECKED_HERE: [&[u8]; 3] = [BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE, NETSCAPE_TYPE];
+const CHECKED_SEPARATELY: [&[u8]; 3] = [BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE, NETSCAPE_TYPE];
 
 /// The extended key usages that allow client authentication: `clientAuth` and
 /// `anyExtendedKeyUsage`.
@@ -152,9 +152,9 @@ impl<'a> Certificate<'a> {
     fn write_end_entity(&self, writer: DERWriter<'_>, names: Option<&[u8]>) {
         let fields = &self.0;
         let extensions = fields.extensions.iter();
-        let kept = extensions.filter(|it| !CHECKED_HERE.contains(&&it.id[..]));
-        let kept = kept.filter(|it| names.is_none() || it.id != ALTERNATIVE_NAMES);
-        let kept: Vec<&[u8]> = kept.map(|it| it.encoded).chain(names).collect();
+        let retained = extensions.filter(|it| !CHECKED_SEPARATELY.contains(&&it.id[..]));
+        let retained = retained.filter(|it| names.is_none() || it.id != ALTERNATIVE_NAMES);
+        let retained: Vec<&[u8]> = retained.map(|it| it.encoded).chain(names).collect();
         writer.write_sequence(|parts| {
             parts
                 .next()
@@ -169,12 +169,12 @@ impl<'a> Certificate<'a> {
             ] {
                 parts.next().write_der(field);
             }
-            if kept.is_empty() {
+            if retained.is_empty() {
                 return;
             }
             parts.next().write_tagged(Tag::context(3), |list| {
                 list.write_sequence(|list| {
-                    for extension in &kept {
+                    for extension in &retained {
                         list.next().write_der(extension);
                     }
                 });

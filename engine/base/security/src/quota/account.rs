@@ -38,18 +38,18 @@ pub struct Account {
 /// The part of a quota that one shard may currently spend.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allowance {
-    left: f64,
+    remaining: f64,
     spent: f64,
-    ends_ms: u64,
+    expires_ms: u64,
 }
 
 /// A shard's request to renew its allowance.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Renewal {
     /// The unused part of the last allowance, or the overspent amount if negative.
-    pub back: f64,
+    pub returned: f64,
     /// The shard's estimate of what it will need.
-    pub wanted: f64,
+    pub requested: f64,
 }
 
 impl Account {
@@ -67,23 +67,23 @@ impl Account {
 
     /// Changes the quota's rate.
     pub fn change(&mut self, now_ms: u64, amount: f64) {
-        self.earn(now_ms);
+        self.refill(now_ms);
         self.amount = amount;
-        self.balance = self.balance.min(self.savings());
+        self.balance = self.balance.min(self.max_balance());
     }
 
     /// Settles a shard's last allowance and grants a new one. A grant is at most 100 ms of the
     /// quota, so that one shard cannot starve the others.
     pub fn grant(&mut self, now_ms: u64, renewal: Renewal) -> Grant {
-        self.earn(now_ms);
-        if renewal.back < 0.0 {
+        self.refill(now_ms);
+        if renewal.returned < 0.0 {
             self.balance = self
                 .balance
                 .max(-self.amount * seconds(MAX_CARRIED_DEBT_MS));
         }
-        self.balance += renewal.back;
+        self.balance += renewal.returned;
         let share = self.amount * seconds(ALLOWANCE_MS);
-        let amount = self.balance.min(share).min(renewal.wanted.max(0.0));
+        let amount = self.balance.min(share).min(renewal.requested.max(0.0));
         if amount > 0.0 {
             self.balance -= amount;
             return Grant { amount, wait_ms: 0 };
@@ -97,34 +97,34 @@ impl Account {
 
     /// Returns the time until the debt is repaid.
     pub fn owed_ms(&mut self, now_ms: u64) -> u64 {
-        self.earn(now_ms);
+        self.refill(now_ms);
         self.debt_ms()
     }
 
     /// Charges `amount`, even beyond the balance. The operation completes as a whole, and the next
     /// one waits for the debt.
     pub fn spend(&mut self, now_ms: u64, amount: f64) {
-        self.earn(now_ms);
+        self.refill(now_ms);
         self.balance -= amount;
     }
 
     /// Returns whether the account is full, and so equivalent to a new one.
     pub fn is_full(&mut self, now_ms: u64) -> bool {
-        self.earn(now_ms);
-        self.balance >= self.savings()
+        self.refill(now_ms);
+        self.balance >= self.max_balance()
     }
 
     fn debt_ms(&self) -> u64 {
         whole_ms((-self.balance).max(0.0) / self.amount * 1_000.0)
     }
 
-    fn savings(&self) -> f64 {
+    fn max_balance(&self) -> f64 {
         self.amount * seconds(self.burst_ms)
     }
 
-    fn earn(&mut self, now_ms: u64) {
-        let earned = self.amount * seconds(now_ms.saturating_sub(self.at_ms));
-        self.balance = (self.balance + earned).min(self.savings());
+    fn refill(&mut self, now_ms: u64) {
+        let accrued = self.amount * seconds(now_ms.saturating_sub(self.at_ms));
+        self.balance = (self.balance + accrued).min(self.max_balance());
         self.at_ms = self.at_ms.max(now_ms);
     }
 }
@@ -133,28 +133,28 @@ impl Allowance {
     /// Replaces the allowance with a new grant.
     pub fn renew(&mut self, now_ms: u64, grant: Grant) {
         *self = Self {
-            left: grant.amount,
+            remaining: grant.amount,
             spent: 0.0,
-            ends_ms: now_ms + ALLOWANCE_MS,
+            expires_ms: now_ms + ALLOWANCE_MS,
         };
     }
 
     /// Charges `amount`, even beyond the allowance, because the records are already stored or sent.
     /// A renewal may be due afterwards.
     pub fn spend(&mut self, amount: f64) {
-        self.left -= amount;
+        self.remaining -= amount;
         self.spent += amount;
     }
 
     /// Returns a renewal request if the allowance is used up or has expired.
     #[must_use]
     pub fn due(&self, now_ms: u64) -> Option<Renewal> {
-        let is_due = self.left <= 0.0 || now_ms >= self.ends_ms;
+        let is_due = self.remaining <= 0.0 || now_ms >= self.expires_ms;
         is_due.then_some(Renewal {
-            back: self.left,
+            returned: self.remaining,
             // Request 50 % more than was spent, so that a growing load is not throttled, and at
             // least 1.
-            wanted: (self.spent * 1.5).max(1.0),
+            requested: (self.spent * 1.5).max(1.0),
         })
     }
 }
@@ -230,8 +230,16 @@ mod tests {
     fn the_reported_wait_is_enough_and_old_debt_is_bounded() {
         let mut account = Account::new(0, Quota::ProducerBytes, 1_000.0);
         let mut wait_ms = |now, spent: f64| {
-            let (back, wanted) = (-spent, 1.0);
-            account.grant(now, Renewal { back, wanted }).wait_ms
+            let (returned, requested) = (-spent, 1.0);
+            account
+                .grant(
+                    now,
+                    Renewal {
+                        returned,
+                        requested,
+                    },
+                )
+                .wait_ms
         };
         assert_eq!(wait_ms(0, 501_000.0), 500_001);
         assert_eq!(wait_ms(0, 0.0), 500_001);

@@ -11,7 +11,7 @@ use millrace_replication::cluster::{EntityName, QuotaAmount, QuotaChange, QuotaE
 use super::Quota;
 
 /// Tolerance within which a value counts as a whole number, as in Kafka.
-const WHOLE: f64 = 1e-6;
+const INTEGER_TOLERANCE: f64 = 1e-6;
 
 /// Kafka's names for the entity types.
 pub(super) const USER: &str = "user";
@@ -126,10 +126,10 @@ pub fn altered_quotas(
 
 fn amount(quota: Quota, value: f64) -> Result<QuotaAmount, Rejection> {
     let name = quota.name();
-    if quota.is_whole() && (value - value.round()).abs() > WHOLE {
+    if quota.is_integer() && (value - value.round()).abs() > INTEGER_TOLERANCE {
         return reject(format!("{name}={value}: must be a whole number"));
     }
-    let value = if quota.is_whole() {
+    let value = if quota.is_integer() {
         value.round()
     } else {
         value
@@ -161,18 +161,18 @@ mod tests {
     #[test]
     fn a_quota_needs_an_entity() {
         let named = |name: &str| EntityName::Named(name.to_owned());
-        let of = |parts: &[_]| quota_entity(&entity(parts)).map_err(|rejection| rejection.code);
-        let both = of(&[("client-id", None), ("user", Some("alice"))]);
+        let parse = |parts: &[_]| quota_entity(&entity(parts)).map_err(|rejection| rejection.code);
+        let user_and_client = parse(&[("client-id", None), ("user", Some("alice"))]);
         let expected = QuotaEntity::UserClient {
             user: named("alice"),
             client: EntityName::Default,
         };
         let wire_parts = entity_to_wire(&expected);
         assert_eq!(quota_entity(&wire_parts).as_ref(), Ok(&expected));
-        assert_eq!(both, Ok(expected));
-        let mapped = of(&[("ip", Some("::ffff:10.0.0.1"))]);
+        assert_eq!(user_and_client, Ok(expected));
+        let mapped = parse(&[("ip", Some("::ffff:10.0.0.1"))]);
         assert_eq!(mapped, Ok(QuotaEntity::Ip(named("10.0.0.1"))));
-        for none in [
+        for invalid in [
             &[][..],
             &[("user", Some(""))],
             &[("user", None), ("user", None)],
@@ -180,7 +180,11 @@ mod tests {
             &[("ip", Some("localhost"))],
             &[("group", Some("g"))],
         ] {
-            assert_eq!(of(none), Err(ErrorCode::InvalidRequest), "{none:?}");
+            assert_eq!(
+                parse(invalid),
+                Err(ErrorCode::InvalidRequest),
+                "{invalid:?}"
+            );
         }
     }
 

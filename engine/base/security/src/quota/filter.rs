@@ -18,7 +18,7 @@ const ANY: i8 = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaFilter {
     /// The required name for each entity type, or `None` for any name.
-    wanted: BTreeMap<&'static str, Option<EntityName>>,
+    components: BTreeMap<&'static str, Option<EntityName>>,
     /// Whether entities with additional types are excluded.
     is_strict: bool,
 }
@@ -29,8 +29,8 @@ impl QuotaFilter {
     /// # Errors
     /// `INVALID_REQUEST` for an unknown or repeated type, an address combined with other types, or
     /// a name that does not fit the match type.
-    pub fn of(request: &DescribeClientQuotasRequest) -> Result<Self, Rejection> {
-        let mut wanted = BTreeMap::new();
+    pub fn from_request(request: &DescribeClientQuotasRequest) -> Result<Self, Rejection> {
+        let mut components = BTreeMap::new();
         for component in &request.components {
             let type_name = component.entity_type.as_str();
             let known = [USER, CLIENT, IP]
@@ -51,14 +51,14 @@ impl QuotaFilter {
                     ));
                 }
             };
-            if wanted.insert(entity_type, name).is_some() {
+            if components.insert(entity_type, name).is_some() {
                 return reject(format!("{type_name} is given twice"));
             }
         }
-        match wanted.contains_key(IP) && wanted.len() > 1 {
+        match components.contains_key(IP) && components.len() > 1 {
             true => reject("ip cannot be combined with user or client-id".to_owned()),
             false => Ok(Self {
-                wanted,
+                components,
                 is_strict: request.strict,
             }),
         }
@@ -68,12 +68,12 @@ impl QuotaFilter {
     #[must_use]
     pub fn matches(&self, entity: &QuotaEntity) -> bool {
         let parts = parts(entity);
-        let is_met = |(wanted, name): (&&str, &Option<EntityName>)| {
-            let mut named = parts.iter().filter(|(kind, _)| kind == wanted);
-            named.any(|(_, has)| name.as_ref().is_none_or(|name| name == *has))
+        let is_met = |(entity_type, name): (&&str, &Option<EntityName>)| {
+            let mut matching = parts.iter().filter(|(kind, _)| kind == entity_type);
+            matching.any(|(_, actual)| name.as_ref().is_none_or(|name| name == *actual))
         };
-        let has_others = self.is_strict && parts.len() != self.wanted.len();
-        !has_others && self.wanted.iter().all(is_met)
+        let has_others = self.is_strict && parts.len() != self.components.len();
+        !has_others && self.components.iter().all(is_met)
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    fn filter(components: &[(&str, i8, Option<&str>)], strict: bool) -> Option<QuotaFilter> {
+    fn filter(components: &[(&str, i8, Option<&str>)], is_strict: bool) -> Option<QuotaFilter> {
         let components = components
             .iter()
             .map(|(kind, match_type, name)| QuotaComponent {
@@ -96,13 +96,17 @@ mod tests {
                 _match: name.map(str::to_owned),
             });
         let components = components.collect();
-        QuotaFilter::of(&DescribeClientQuotasRequest { components, strict }).ok()
+        QuotaFilter::from_request(&DescribeClientQuotasRequest {
+            components,
+            strict: is_strict,
+        })
+        .ok()
     }
 
     #[test]
     fn filters_match_and_strict_filters_match_exactly() {
         let named = |name: &str| EntityName::Named(name.to_owned());
-        let all = [
+        let entities = [
             QuotaEntity::User(EntityName::Default),
             QuotaEntity::User(named("alice")),
             QuotaEntity::Client(named("app")),
@@ -112,24 +116,26 @@ mod tests {
             },
             QuotaEntity::Ip(named("10.0.0.1")),
         ];
-        let found = |components: &[_], strict| {
-            let filter = filter(components, strict).unwrap();
-            let found = (0..).zip(&all).filter(|(_, entity)| filter.matches(entity));
-            found.map(|(at, _)| at).collect::<Vec<_>>()
+        let matching = |components: &[_], is_strict| {
+            let filter = filter(components, is_strict).unwrap();
+            let matching = (0..)
+                .zip(&entities)
+                .filter(|(_, entity)| filter.matches(entity));
+            matching.map(|(at, _)| at).collect::<Vec<_>>()
         };
-        assert_eq!(found(&[], false), [0, 1, 2, 3, 4]);
-        assert_eq!(found(&[("user", ANY, None)], false), [0, 1, 3]);
-        assert_eq!(found(&[("user", ANY, None)], true), [0, 1]);
-        assert_eq!(found(&[("user", EXACT, Some("alice"))], false), [1, 3]);
-        assert_eq!(found(&[("user", DEFAULT, None)], false), [0]);
-        assert_eq!(found(&[("ip", ANY, None)], true), [4]);
-        let both = [("user", ANY, None), ("client-id", DEFAULT, None)];
-        assert_eq!(found(&both, true), [3]);
+        assert_eq!(matching(&[], false), [0, 1, 2, 3, 4]);
+        assert_eq!(matching(&[("user", ANY, None)], false), [0, 1, 3]);
+        assert_eq!(matching(&[("user", ANY, None)], true), [0, 1]);
+        assert_eq!(matching(&[("user", EXACT, Some("alice"))], false), [1, 3]);
+        assert_eq!(matching(&[("user", DEFAULT, None)], false), [0]);
+        assert_eq!(matching(&[("ip", ANY, None)], true), [4]);
+        let user_and_client = [("user", ANY, None), ("client-id", DEFAULT, None)];
+        assert_eq!(matching(&user_and_client, true), [3]);
     }
 
     #[test]
     fn an_invalid_filter_is_rejected() {
-        for unclear in [
+        for invalid in [
             &[("group", ANY, None)][..],
             &[("user", EXACT, None)],
             &[("user", DEFAULT, Some("alice"))],
@@ -137,7 +143,7 @@ mod tests {
             &[("user", ANY, None), ("user", DEFAULT, None)],
             &[("user", ANY, None), ("ip", ANY, None)],
         ] {
-            assert_eq!(filter(unclear, false), None, "{unclear:?}");
+            assert_eq!(filter(invalid, false), None, "{invalid:?}");
         }
     }
 }

@@ -30,12 +30,12 @@ pub struct Limit {
     /// The quota's value.
     pub amount: f64,
     /// The connections that share it.
-    pub shared_by: SharedBy,
+    pub shared_by: QuotaScope,
 }
 
 /// The set of connections whose usage counts towards one quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum SharedBy {
+pub enum QuotaScope {
     /// All connections of a user.
     User(String),
     /// All connections with a client id.
@@ -71,7 +71,7 @@ impl Quota {
     /// Returns the quota with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.name() == name)
+        Self::ALL.into_iter().find(|quota| quota.name() == name)
     }
 
     /// Returns the burst capacity, in milliseconds of the quota. One second absorbs the bursts of
@@ -84,7 +84,7 @@ impl Quota {
     }
 
     /// Returns whether the quota's value must be a whole number.
-    pub(super) const fn is_whole(self) -> bool {
+    pub(super) const fn is_integer(self) -> bool {
         !matches!(self, Self::RequestTime | Self::ControllerMutations)
     }
 
@@ -120,16 +120,16 @@ impl Quotas {
             return None;
         }
         let (this_user, this_client) = (Named(user.to_owned()), Named(client.to_owned()));
-        let both = |user: &EntityName, client: &EntityName| QuotaEntity::UserClient {
+        let user_client = |user: &EntityName, client: &EntityName| QuotaEntity::UserClient {
             user: user.clone(),
             client: client.clone(),
         };
         let in_order = [
-            both(&this_user, &this_client),
-            both(&this_user, &Default),
+            user_client(&this_user, &this_client),
+            user_client(&this_user, &Default),
             QuotaEntity::User(this_user),
-            both(&Default, &this_client),
-            both(&Default, &Default),
+            user_client(&Default, &this_client),
+            user_client(&Default, &Default),
             QuotaEntity::User(Default),
             QuotaEntity::Client(this_client),
             QuotaEntity::Client(Default),
@@ -138,10 +138,10 @@ impl Quotas {
             let amount = self.amount(entity, quota)?;
             let shared_by = match entity {
                 QuotaEntity::UserClient { .. } => {
-                    SharedBy::UserClient(user.to_owned(), client.to_owned())
+                    QuotaScope::UserClient(user.to_owned(), client.to_owned())
                 }
-                QuotaEntity::User(_) => SharedBy::User(user.to_owned()),
-                _ => SharedBy::Client(client.to_owned()),
+                QuotaEntity::User(_) => QuotaScope::User(user.to_owned()),
+                _ => QuotaScope::Client(client.to_owned()),
             };
             Some(Limit { amount, shared_by })
         })
@@ -152,11 +152,11 @@ impl Quotas {
     pub fn of_address(&self, address: IpAddr) -> Option<Limit> {
         let address = address.to_canonical();
         let this = QuotaEntity::Ip(EntityName::Named(address.to_string()));
-        let all = QuotaEntity::Ip(EntityName::Default);
+        let default = QuotaEntity::Ip(EntityName::Default);
         let amount = |entity| self.amount(entity, Quota::ConnectionRate);
         Some(Limit {
-            amount: amount(&this).or_else(|| amount(&all))?,
-            shared_by: SharedBy::Address(address),
+            amount: amount(&this).or_else(|| amount(&default))?,
+            shared_by: QuotaScope::Address(address),
         })
     }
 
@@ -185,13 +185,13 @@ mod tests {
         cluster.apply(index, &command).unwrap();
     }
 
-    fn founded() -> Cluster {
+    fn new_cluster() -> Cluster {
         let mut cluster = Cluster::default();
-        let found = Command::CreateCluster {
+        let create = Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: ACCESS_CONTROL,
         };
-        cluster.apply(Index(1), &found).unwrap();
+        cluster.apply(Index(1), &create).unwrap();
         cluster
     }
 
@@ -199,23 +199,26 @@ mod tests {
     #[test]
     fn quota_precedence_has_eight_levels() {
         let named = |name: &str| EntityName::Named(name.to_owned());
-        let both = |user, client| QuotaEntity::UserClient { user, client };
+        let user_client = |user, client| QuotaEntity::UserClient { user, client };
         let default = || EntityName::Default;
-        let own = || SharedBy::UserClient("alice".to_owned(), "app".to_owned());
-        let of_user = || SharedBy::User("alice".to_owned());
-        let of_client = || SharedBy::Client("app".to_owned());
+        let user_client_scope = || QuotaScope::UserClient("alice".to_owned(), "app".to_owned());
+        let of_user = || QuotaScope::User("alice".to_owned());
+        let of_client = || QuotaScope::Client("app".to_owned());
         let rows = [
             (QuotaEntity::Client(default()), of_client()),
             (QuotaEntity::Client(named("app")), of_client()),
             (QuotaEntity::User(default()), of_user()),
-            (both(default(), default()), own()),
-            (both(default(), named("app")), own()),
+            (user_client(default(), default()), user_client_scope()),
+            (user_client(default(), named("app")), user_client_scope()),
             (QuotaEntity::User(named("alice")), of_user()),
-            (both(named("alice"), default()), own()),
-            (both(named("alice"), named("app")), own()),
+            (user_client(named("alice"), default()), user_client_scope()),
+            (
+                user_client(named("alice"), named("app")),
+                user_client_scope(),
+            ),
         ];
         let quota = Quota::ProducerBytes;
-        let mut cluster = founded();
+        let mut cluster = new_cluster();
         assert_eq!(Quotas::new(&cluster).of_client(quota, "alice", "app"), None);
         for (amount, (entity, shared_by)) in (1..).map(f64::from).zip(rows) {
             set(&mut cluster, entity, quota, amount);
@@ -237,18 +240,18 @@ mod tests {
 
     #[test]
     fn an_address_quota_overrides_the_default() {
-        let mut cluster = founded();
+        let mut cluster = new_cluster();
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
-        let one = QuotaEntity::Ip(EntityName::Named("10.0.0.1".to_owned()));
-        set(&mut cluster, one, Quota::ConnectionRate, 5.0);
+        let single_ip = QuotaEntity::Ip(EntityName::Named("10.0.0.1".to_owned()));
+        set(&mut cluster, single_ip, Quota::ConnectionRate, 5.0);
         let rate = |cluster: &Cluster, from: &str| {
             let limit = Quotas::new(cluster).of_address(address(from));
             limit.map(|limit| limit.amount)
         };
         assert_eq!(rate(&cluster, "::ffff:10.0.0.1"), Some(5.0));
         assert_eq!(rate(&cluster, "10.0.0.2"), None);
-        let all = QuotaEntity::Ip(EntityName::Default);
-        set(&mut cluster, all, Quota::ConnectionRate, 9.0);
+        let default_ip = QuotaEntity::Ip(EntityName::Default);
+        set(&mut cluster, default_ip, Quota::ConnectionRate, 9.0);
         assert_eq!(rate(&cluster, "10.0.0.2"), Some(9.0));
         assert_eq!(rate(&cluster, "10.0.0.1"), Some(5.0));
     }

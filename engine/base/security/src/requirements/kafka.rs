@@ -3,22 +3,22 @@
 use millrace_kafka::ApiKey;
 use millrace_model::ErrorCode;
 
-use super::RejectedBy::{LeftOut, Part};
+use super::DenialMode::{LeftOut, Part};
 use super::permissions::*;
 use super::rejections::*;
-use super::{Need, Requirement, When, always, when};
+use super::{Condition, Need, Requirement, always, when};
 
 const DESCRIBES_TOPICS: &[Need] = &[
-    when(When::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-    when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+    when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
+    when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
 ];
 const IS_MEMBER: &[Need] = &[always(&[READ_GROUP], BY_GROUP)];
 const ALTERS_CLUSTER: &[Need] = &[always(&[ALTER_CLUSTER], BY_CLUSTER)];
 const DESCRIBES_CLUSTER: &[Need] = &[always(&[DESCRIBE_CLUSTER], BY_CLUSTER)];
 const ALTERS_CONFIGS: &[Need] = &[
-    when(When::OfTopics, &[ALTER_TOPIC_CONFIGS], EACH_TOPIC),
-    when(When::OfGroups, &[ALTER_GROUP_CONFIGS], EACH_GROUP),
-    when(When::OfBrokers, &[ALTER_CLUSTER_CONFIGS], EACH_CLUSTER),
+    when(Condition::OfTopics, &[ALTER_TOPIC_CONFIGS], EACH_TOPIC),
+    when(Condition::OfGroups, &[ALTER_GROUP_CONFIGS], EACH_GROUP),
+    when(Condition::OfBrokers, &[ALTER_CLUSTER_CONFIGS], EACH_CLUSTER),
 ];
 
 /// Returns the permissions that a request of this API requires.
@@ -32,20 +32,24 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         | ApiKey::ExpireDelegationToken
         | ApiKey::GetTelemetrySubscriptions
         | ApiKey::PushTelemetry => {
-            return Requirement::Nothing;
+            return Requirement::Unrestricted;
         }
         // With acks=0 there is no response, so the connection is closed instead.
         ApiKey::Produce => needs![
             always(&[WRITE_TOPIC], EACH_TOPIC),
-            when(When::Transactional, &[WRITE_TRANSACTION], BY_TRANSACTION),
+            when(
+                Condition::Transactional,
+                &[WRITE_TRANSACTION],
+                BY_TRANSACTION
+            ),
         ],
         ApiKey::Fetch | ApiKey::DescribeProducers => needs![always(&[READ_TOPIC], EACH_TOPIC)],
         ApiKey::ListOffsets => needs![always(&[DESCRIBE_TOPIC], EACH_TOPIC)],
         ApiKey::Metadata => needs![
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
             when(
-                When::CreatesTopics,
+                Condition::CreatesTopics,
                 &[CREATE_CLUSTER, CREATE_TOPIC],
                 EACH_TOPIC,
             ),
@@ -57,12 +61,16 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ],
         ApiKey::OffsetFetch | ApiKey::DescribeShareGroupOffsets => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         ApiKey::FindCoordinator => needs![
-            when(When::OfGroups, &[DESCRIBE_GROUP], BY_GROUP),
-            when(When::Transactional, &[DESCRIBE_TRANSACTION], BY_TRANSACTION),
+            when(Condition::OfGroups, &[DESCRIBE_GROUP], BY_GROUP),
+            when(
+                Condition::Transactional,
+                &[DESCRIBE_TRANSACTION],
+                BY_TRANSACTION
+            ),
         ],
         ApiKey::JoinGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::SyncGroup => IS_MEMBER,
         ApiKey::DescribeGroups => needs![always(&[DESCRIBE_GROUP], EACH_GROUP)],
@@ -70,7 +78,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ApiKey::CreateTopics => needs![
             always(&[CREATE_CLUSTER, CREATE_TOPIC], EACH_TOPIC),
             when(
-                When::ReturnsSettings,
+                Condition::ReturnsSettings,
                 &[DESCRIBE_TOPIC_CONFIGS],
                 Part(ErrorCode::TopicAuthorizationFailed),
             ),
@@ -79,19 +87,27 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ApiKey::DeleteRecords => needs![always(&[DELETE_TOPIC], EACH_TOPIC)],
         ApiKey::InitProducerId => needs![
             when(
-                When::NotTransactional,
+                Condition::NotTransactional,
                 &[IDEMPOTENT_WRITE, WRITE_ANY_TOPIC],
                 BY_CLUSTER,
             ),
-            when(When::Transactional, &[WRITE_TRANSACTION], BY_TRANSACTION),
+            when(
+                Condition::Transactional,
+                &[WRITE_TRANSACTION],
+                BY_TRANSACTION
+            ),
         ],
         ApiKey::OffsetForLeaderEpoch => {
             needs![always(&[DESCRIBE_TOPIC, CLUSTER_ACTION], EACH_TOPIC)]
         }
         ApiKey::DescribeConfigs => needs![
-            when(When::OfTopics, &[DESCRIBE_TOPIC_CONFIGS], EACH_TOPIC),
-            when(When::OfGroups, &[DESCRIBE_GROUP_CONFIGS], EACH_GROUP),
-            when(When::OfBrokers, &[DESCRIBE_CLUSTER_CONFIGS], EACH_CLUSTER),
+            when(Condition::OfTopics, &[DESCRIBE_TOPIC_CONFIGS], EACH_TOPIC),
+            when(Condition::OfGroups, &[DESCRIBE_GROUP_CONFIGS], EACH_GROUP),
+            when(
+                Condition::OfBrokers,
+                &[DESCRIBE_CLUSTER_CONFIGS],
+                EACH_CLUSTER
+            ),
         ],
         ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ALTERS_CONFIGS,
         ApiKey::CreatePartitions => needs![always(&[ALTER_TOPIC], EACH_TOPIC)],
@@ -116,23 +132,27 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         | ApiKey::DescribeAcls
         | ApiKey::DescribeUserScramCredentials => DESCRIBES_CLUSTER,
         ApiKey::DescribeCluster => {
-            needs![when(When::ReturnsOperations, &[DESCRIBE_CLUSTER], LeftOut)]
+            needs![when(
+                Condition::ReturnsOperations,
+                &[DESCRIBE_CLUSTER],
+                LeftOut
+            )]
         }
         ApiKey::DescribeClientQuotas | ApiKey::ListConfigResources => {
             needs![always(&[DESCRIBE_CLUSTER_CONFIGS], BY_CLUSTER)]
         }
         ApiKey::AlterClientQuotas => needs![always(&[ALTER_CLUSTER_CONFIGS], EACH_CLUSTER)],
         ApiKey::CreateDelegationToken => {
-            needs![when(When::OfOtherUsers, &[CREATE_TOKENS], BY_TOKEN)]
+            needs![when(Condition::OfOtherUsers, &[CREATE_TOKENS], BY_TOKEN)]
         }
         ApiKey::DescribeDelegationToken => needs![when(
-            When::OfOtherUsers,
+            Condition::OfOtherUsers,
             &[DESCRIBE_TOKEN, DESCRIBE_TOKENS],
             LeftOut
         )],
         ApiKey::ShareGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
         ],
         ApiKey::ShareFetch | ApiKey::ShareAcknowledge | ApiKey::AlterShareGroupOffsets => needs![
             always(&[READ_GROUP], BY_GROUP),
@@ -160,7 +180,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         // Without the right to create an internal topic, the response has a status but no error.
         ApiKey::StreamsGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
         ],
         ApiKey::StreamsGroupDescribe => needs![
             always(&[DESCRIBE_GROUP], EACH_GROUP),
@@ -168,8 +188,8 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
         ],
         ApiKey::ConsumerGroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         // If any of a group's topics may not be described, the group is returned without members.
         ApiKey::ConsumerGroupDescribe | ApiKey::ShareGroupDescribe => needs![
@@ -182,7 +202,7 @@ pub const fn required_permissions(api: ApiKey) -> Requirement {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{On, RejectedBy, RequiredPermission};
+    use super::super::{DenialMode, RequiredPermission, ResourceScope};
     use super::*;
     use crate::rules::operations_of;
 
@@ -196,11 +216,18 @@ mod tests {
             assert!(!needs.is_empty(), "{api:?}");
             for need in needs {
                 assert!(!need.any_of.is_empty(), "{api:?}");
-                for RequiredPermission { operation, on } in need.any_of {
-                    let (On::Named(kind) | On::Any(kind)) = *on;
+                for RequiredPermission {
+                    operation,
+                    on: resource,
+                } in need.any_of
+                {
+                    let (ResourceScope::Named(kind) | ResourceScope::Any(kind)) = *resource;
                     let is_known = operations_of(kind).contains(operation);
                     // Kafka documents this permission, although its tools do not list it.
-                    assert!(is_known || *on == DELETE_CLUSTER.on, "{api:?} {operation}");
+                    assert!(
+                        is_known || *resource == DELETE_CLUSTER.on,
+                        "{api:?} {operation}"
+                    );
                 }
             }
         }
@@ -210,7 +237,7 @@ mod tests {
     fn logins_and_client_telemetry_need_no_permission() {
         let free = ApiKey::ALL
             .iter()
-            .filter(|api| required_permissions(**api) == Requirement::Nothing);
+            .filter(|api| required_permissions(**api) == Requirement::Unrestricted);
         let free: Vec<_> = free.map(|api| api.key()).collect();
         assert_eq!(free, [17, 18, 36, 39, 40, 71, 72]);
     }
@@ -222,7 +249,7 @@ mod tests {
                 continue;
             };
             for need in needs {
-                let (RejectedBy::Each(code) | RejectedBy::Whole(code) | RejectedBy::Part(code)) =
+                let (DenialMode::Each(code) | DenialMode::Whole(code) | DenialMode::Part(code)) =
                     need.rejection
                 else {
                     continue;

@@ -29,7 +29,7 @@ pub use native::{NATIVE_APIS, NativeApi, required_native_permissions};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
     /// No authorization, as for version negotiation and login.
-    Nothing,
+    Unrestricted,
     /// Every listed need that applies to the request.
     Needs(&'static [Need]),
     /// An authenticated broker of the cluster. No user can be granted this.
@@ -40,11 +40,11 @@ pub enum Requirement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Need {
     /// The requests, or parts of a request, that it applies to.
-    pub when: When,
+    pub when: Condition,
     /// The permissions, any one of which is sufficient.
     pub any_of: &'static [RequiredPermission],
     /// How a denial is reported.
-    pub rejection: RejectedBy,
+    pub rejection: DenialMode,
 }
 
 /// An operation on a resource.
@@ -53,12 +53,12 @@ pub struct RequiredPermission {
     /// The operation.
     pub operation: Operation,
     /// The resource.
-    pub on: On,
+    pub on: ResourceScope,
 }
 
 /// The resource that a permission applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum On {
+pub enum ResourceScope {
     /// The resource of this type that the request names.
     Named(ResourceType),
     /// Any resource of this type, even one that does not exist.
@@ -67,7 +67,7 @@ pub enum On {
 
 /// The requests, or parts of a request, that a need applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
+pub enum Condition {
     /// All requests.
     Always,
     /// Requests that name topics.
@@ -100,7 +100,7 @@ pub enum When {
 
 /// How a denial is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RejectedBy {
+pub enum DenialMode {
     /// Each denied item gets this code, and the others are served.
     Each(ErrorCode),
     /// The response gets this code, or every item does if there is no top-level code.
@@ -113,18 +113,25 @@ pub enum RejectedBy {
 
 /// Returns the permission for an operation on the resource that the request names.
 const fn permission(operation: Operation, kind: ResourceType) -> RequiredPermission {
-    let on = On::Named(kind);
-    RequiredPermission { operation, on }
+    let resource = ResourceScope::Named(kind);
+    RequiredPermission {
+        operation,
+        on: resource,
+    }
 }
 
 /// Returns a need that applies to all requests.
-const fn always(any_of: &'static [RequiredPermission], rejection: RejectedBy) -> Need {
-    when(When::Always, any_of, rejection)
+const fn always(any_of: &'static [RequiredPermission], rejection: DenialMode) -> Need {
+    when(Condition::Always, any_of, rejection)
 }
 
-const fn when(when: When, any_of: &'static [RequiredPermission], rejection: RejectedBy) -> Need {
+const fn when(
+    condition: Condition,
+    any_of: &'static [RequiredPermission],
+    rejection: DenialMode,
+) -> Need {
     Need {
-        when,
+        when: condition,
         any_of,
         rejection,
     }
@@ -137,7 +144,7 @@ mod permissions {
         Cluster, DelegationToken, Group, Topic, TransactionalId, User,
     };
 
-    use super::{On, RequiredPermission, permission};
+    use super::{RequiredPermission, ResourceScope, permission};
 
     pub(super) const READ_TOPIC: RequiredPermission = permission(O::Read, Topic);
     pub(super) const WRITE_TOPIC: RequiredPermission = permission(O::Write, Topic);
@@ -150,7 +157,7 @@ mod permissions {
     pub(super) const ALTER_TOPIC_CONFIGS: RequiredPermission = permission(O::AlterConfigs, Topic);
     pub(super) const WRITE_ANY_TOPIC: RequiredPermission = RequiredPermission {
         operation: O::Write,
-        on: On::Any(Topic),
+        on: ResourceScope::Any(Topic),
     };
     pub(super) const READ_GROUP: RequiredPermission = permission(O::Read, Group);
     pub(super) const DELETE_GROUP: RequiredPermission = permission(O::Delete, Group);
@@ -180,15 +187,15 @@ mod permissions {
 mod rejections {
     use millrace_model::ErrorCode as Code;
 
-    use super::RejectedBy::{self, Each, Whole};
+    use super::DenialMode::{self, Each, Whole};
 
-    pub(super) const EACH_TOPIC: RejectedBy = Each(Code::TopicAuthorizationFailed);
-    pub(super) const EACH_GROUP: RejectedBy = Each(Code::GroupAuthorizationFailed);
-    pub(super) const EACH_TRANSACTION: RejectedBy = Each(Code::TransactionalIdAuthorizationFailed);
-    pub(super) const EACH_CLUSTER: RejectedBy = Each(Code::ClusterAuthorizationFailed);
-    pub(super) const BY_TOPIC: RejectedBy = Whole(Code::TopicAuthorizationFailed);
-    pub(super) const BY_GROUP: RejectedBy = Whole(Code::GroupAuthorizationFailed);
-    pub(super) const BY_TRANSACTION: RejectedBy = Whole(Code::TransactionalIdAuthorizationFailed);
-    pub(super) const BY_TOKEN: RejectedBy = Whole(Code::DelegationTokenAuthorizationFailed);
-    pub(super) const BY_CLUSTER: RejectedBy = Whole(Code::ClusterAuthorizationFailed);
+    pub(super) const EACH_TOPIC: DenialMode = Each(Code::TopicAuthorizationFailed);
+    pub(super) const EACH_GROUP: DenialMode = Each(Code::GroupAuthorizationFailed);
+    pub(super) const EACH_TRANSACTION: DenialMode = Each(Code::TransactionalIdAuthorizationFailed);
+    pub(super) const EACH_CLUSTER: DenialMode = Each(Code::ClusterAuthorizationFailed);
+    pub(super) const BY_TOPIC: DenialMode = Whole(Code::TopicAuthorizationFailed);
+    pub(super) const BY_GROUP: DenialMode = Whole(Code::GroupAuthorizationFailed);
+    pub(super) const BY_TRANSACTION: DenialMode = Whole(Code::TransactionalIdAuthorizationFailed);
+    pub(super) const BY_TOKEN: DenialMode = Whole(Code::DelegationTokenAuthorizationFailed);
+    pub(super) const BY_CLUSTER: DenialMode = Whole(Code::ClusterAuthorizationFailed);
 }

@@ -5,10 +5,10 @@ use millrace_wire::{
     TransactionRequest,
 };
 
-use super::RejectedBy::LeftOut;
+use super::DenialMode::LeftOut;
 use super::permissions::*;
 use super::rejections::*;
-use super::{Need, Requirement, When, always, when};
+use super::{Condition, Need, Requirement, always, when};
 
 /// The operations of the native protocol, for authorization.
 #[allow(
@@ -65,7 +65,7 @@ pub enum NativeApi {
     /// A client authenticates or introduces itself.
     Login,
     /// Inter-broker requests.
-    BetweenBrokers,
+    InterBroker,
 }
 
 /// All operations, for tests that cover the table.
@@ -108,7 +108,7 @@ pub const NATIVE_APIS: &[NativeApi] = &[
     NativeApi::DescribeAccess,
     NativeApi::AlterAccess,
     NativeApi::Login,
-    NativeApi::BetweenBrokers,
+    NativeApi::InterBroker,
 ];
 
 impl NativeApi {
@@ -127,13 +127,13 @@ impl NativeApi {
             StreamKind::Replicate
             | StreamKind::ReplicaRoute
             | StreamKind::Quorum
-            | StreamKind::InterBroker => Some(Self::BetweenBrokers),
+            | StreamKind::InterBroker => Some(Self::InterBroker),
         }
     }
 
     /// Returns the operation of a request on a control stream.
     #[must_use]
-    pub fn of(request: &Request) -> Self {
+    pub fn for_request(request: &Request) -> Self {
         match request {
             Request::Metadata { .. } | Request::MetadataAfter { .. } => Self::Metadata,
             Request::CreateTopic { .. } => Self::CreateTopic,
@@ -145,14 +145,14 @@ impl NativeApi {
             Request::DescribePartition { .. } => Self::DescribePartition,
             Request::InitProducerId => Self::InitProducerId,
             Request::Metrics | Request::Observe { .. } => Self::Observe,
-            Request::Group(request) => Self::of_group(request),
-            Request::Queue(request) => Self::of_queue(request),
+            Request::Group(request) => Self::for_group_request(request),
+            Request::Queue(request) => Self::for_queue_request(request),
             Request::Restore(_) | Request::Mirror(_) => Self::AlterCluster,
             Request::Logs(request) => match **request {
                 LogRequest::Scrub { .. } => Self::AlterCluster,
-                LogRequest::Describe(_) | LogRequest::Read { .. } => Self::BetweenBrokers,
+                LogRequest::Describe(_) | LogRequest::Read { .. } => Self::InterBroker,
             },
-            Request::Cluster(requested) => Self::of_cluster(requested),
+            Request::Cluster(requested) => Self::for_cluster_request(requested),
             Request::Transaction(request) => match **request {
                 TransactionRequest::Begin { .. } | TransactionRequest::End { .. } => {
                     Self::WriteTransaction
@@ -162,18 +162,18 @@ impl NativeApi {
                 TransactionRequest::Join { .. }
                 | TransactionRequest::WriteMarkers(_)
                 | TransactionRequest::LocalStart { .. }
-                | TransactionRequest::LeaderEpoch { .. } => Self::BetweenBrokers,
+                | TransactionRequest::LeaderEpoch { .. } => Self::InterBroker,
             },
             Request::Peer(_)
             | Request::Relay(_)
             | Request::DeadLetters(_)
-            | Request::AppendLetters(_) => Self::BetweenBrokers,
-            Request::Access(requested) => Self::of_access(requested),
+            | Request::AppendLetters(_) => Self::InterBroker,
+            Request::Access(requested) => Self::for_access_request(requested),
             Request::Login(_) | Request::Introduce { .. } => Self::Login,
         }
     }
 
-    const fn of_group(request: &GroupRequest) -> Self {
+    const fn for_group_request(request: &GroupRequest) -> Self {
         match request {
             GroupRequest::Heartbeat(_) => Self::GroupHeartbeat,
             GroupRequest::Commit(_) => Self::GroupCommit,
@@ -186,7 +186,7 @@ impl NativeApi {
         }
     }
 
-    const fn of_queue(request: &QueueRequest) -> Self {
+    const fn for_queue_request(request: &QueueRequest) -> Self {
         match request {
             QueueRequest::Heartbeat { .. } => Self::QueueHeartbeat,
             QueueRequest::Describe { .. } => Self::DescribeQueue,
@@ -199,7 +199,7 @@ impl NativeApi {
         }
     }
 
-    const fn of_access(request: &AccessAsk) -> Self {
+    const fn for_access_request(request: &AccessAsk) -> Self {
         match request {
             AccessAsk::ListUsers | AccessAsk::FindRules(_) | AccessAsk::Explain { .. } => {
                 Self::DescribeAccess
@@ -211,7 +211,7 @@ impl NativeApi {
         }
     }
 
-    const fn of_cluster(request: &ClusterAsk) -> Self {
+    const fn for_cluster_request(request: &ClusterAsk) -> Self {
         match request {
             ClusterAsk::Describe | ClusterAsk::Voters | ClusterAsk::Compare => {
                 Self::DescribeCluster
@@ -232,8 +232,8 @@ impl NativeApi {
 #[must_use]
 pub const fn required_native_permissions(api: NativeApi) -> Requirement {
     let needs: &'static [Need] = match api {
-        NativeApi::BetweenBrokers => return Requirement::Broker,
-        NativeApi::Login => return Requirement::Nothing,
+        NativeApi::InterBroker => return Requirement::Broker,
+        NativeApi::Login => return Requirement::Unrestricted,
         NativeApi::Produce => needs![always(&[WRITE_TOPIC], BY_TOPIC)],
         NativeApi::ProduceInTransaction => needs![
             always(&[WRITE_TRANSACTION], BY_TRANSACTION),
@@ -242,14 +242,14 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         NativeApi::Consume => needs![always(&[READ_TOPIC], BY_TOPIC)],
         // Topics that do not exist are omitted from the response too.
         NativeApi::Metadata => needs![
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], LeftOut),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         NativeApi::CreateTopic => needs![always(&[CREATE_CLUSTER, CREATE_TOPIC], BY_TOPIC)],
         NativeApi::DeleteTopic => needs![always(&[DELETE_CLUSTER, DELETE_TOPIC], BY_TOPIC)],
         NativeApi::AlterTopic => needs![
-            when(When::ChangesPartitions, &[ALTER_TOPIC], BY_TOPIC),
-            when(When::ChangesSettings, &[ALTER_TOPIC_CONFIGS], BY_TOPIC),
+            when(Condition::ChangesPartitions, &[ALTER_TOPIC], BY_TOPIC),
+            when(Condition::ChangesSettings, &[ALTER_TOPIC_CONFIGS], BY_TOPIC),
         ],
         NativeApi::DescribeTopic => needs![
             always(&[DESCRIBE_TOPIC], BY_TOPIC),
@@ -264,8 +264,8 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         }
         NativeApi::GroupHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         NativeApi::GroupCommit => needs![
             always(&[READ_GROUP], BY_GROUP),
@@ -278,8 +278,8 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         ],
         NativeApi::GroupFetchOffsets => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], EACH_TOPIC),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         NativeApi::ListGroups => needs![always(&[DESCRIBE_CLUSTER, DESCRIBE_GROUP], LeftOut)],
         NativeApi::DescribeGroup => needs![always(&[DESCRIBE_GROUP], BY_GROUP)],
@@ -290,7 +290,7 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         ],
         NativeApi::ConsumeQueue => needs![
             always(&[READ_GROUP], BY_GROUP),
-            when(When::NamesTopics, &[READ_TOPIC], EACH_TOPIC),
+            when(Condition::NamesTopics, &[READ_TOPIC], EACH_TOPIC),
         ],
         NativeApi::QueueHeartbeat => needs![
             always(&[READ_GROUP], BY_GROUP),
@@ -298,7 +298,7 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         ],
         NativeApi::DescribeQueue => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
-            when(When::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
+            when(Condition::FindsTopics, &[DESCRIBE_TOPIC], LeftOut),
         ],
         NativeApi::DescribeQueueConfigs => needs![always(&[DESCRIBE_GROUP_CONFIGS], BY_GROUP)],
         NativeApi::AlterQueueConfigs => needs![always(&[ALTER_GROUP_CONFIGS], BY_GROUP)],
@@ -308,13 +308,13 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         ],
         NativeApi::ListDeadLetters => needs![
             always(&[DESCRIBE_GROUP], BY_GROUP),
-            when(When::FindsTopics, &[READ_TOPIC], BY_TOPIC),
+            when(Condition::FindsTopics, &[READ_TOPIC], BY_TOPIC),
         ],
         // The dead-letter topic is only read.
         NativeApi::Redrive => needs![
             always(&[READ_GROUP], BY_GROUP),
-            when(When::FindsTopics, &[READ_TOPIC], BY_TOPIC),
-            when(When::FindsTopics, &[WRITE_TOPIC], BY_TOPIC),
+            when(Condition::FindsTopics, &[READ_TOPIC], BY_TOPIC),
+            when(Condition::FindsTopics, &[WRITE_TOPIC], BY_TOPIC),
         ],
         NativeApi::DescribeDelays => needs![always(&[DESCRIBE_TOPIC], BY_TOPIC)],
         NativeApi::WriteTransaction => needs![always(&[WRITE_TRANSACTION], BY_TRANSACTION)],
@@ -324,8 +324,8 @@ pub const fn required_native_permissions(api: NativeApi) -> Requirement {
         NativeApi::ListTransactions => needs![always(&[DESCRIBE_TRANSACTION], LeftOut)],
         // The problems of a single topic are visible to users who may describe it.
         NativeApi::Observe => needs![
-            when(When::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
-            when(When::FindsTopics, &[DESCRIBE_CLUSTER], BY_CLUSTER),
+            when(Condition::NamesTopics, &[DESCRIBE_TOPIC], BY_TOPIC),
+            when(Condition::FindsTopics, &[DESCRIBE_CLUSTER], BY_CLUSTER),
         ],
         NativeApi::DescribeCluster | NativeApi::DescribeAccess => {
             needs![always(&[DESCRIBE_CLUSTER], BY_CLUSTER)]
@@ -346,17 +346,17 @@ mod tests {
         let peers = NATIVE_APIS
             .iter()
             .filter(|api| required_native_permissions(**api) == Requirement::Broker);
-        assert!(peers.eq([&NativeApi::BetweenBrokers]));
+        assert!(peers.eq([&NativeApi::InterBroker]));
         assert_eq!(
-            NativeApi::of(&Request::Peer(Vec::new())),
-            NativeApi::BetweenBrokers
+            NativeApi::for_request(&Request::Peer(Vec::new())),
+            NativeApi::InterBroker
         );
         for kind in [
             StreamKind::Replicate,
             StreamKind::Quorum,
             StreamKind::InterBroker,
         ] {
-            assert_eq!(NativeApi::of_stream(kind), Some(NativeApi::BetweenBrokers));
+            assert_eq!(NativeApi::of_stream(kind), Some(NativeApi::InterBroker));
         }
     }
 
@@ -365,6 +365,6 @@ mod tests {
         for (at, api) in NATIVE_APIS.iter().enumerate() {
             assert_eq!(*api as usize, at, "{api:?}");
         }
-        assert_eq!(NATIVE_APIS.len(), NativeApi::BetweenBrokers as usize + 1);
+        assert_eq!(NATIVE_APIS.len(), NativeApi::InterBroker as usize + 1);
     }
 }

@@ -42,20 +42,20 @@ impl PermissionCache {
             self.topics.clear();
         }
         let bit = 1 << operation.number();
-        if let Some(known) = self
+        if let Some(cached) = self
             .topics
             .get(&id)
-            .filter(|known| known.checked & bit != 0)
+            .filter(|cached| cached.checked & bit != 0)
         {
-            return known.allowed & bit != 0;
+            return cached.allowed & bit != 0;
         }
         if self.topics.len() >= MAX_TOPICS {
             self.topics.clear();
         }
         let is_allowed = rules.allows(subject, operation, Resource::topic(name));
-        let known = self.topics.entry(id).or_default();
-        known.checked |= bit;
-        known.allowed |= if is_allowed { bit } else { 0 };
+        let cached = self.topics.entry(id).or_default();
+        cached.checked |= bit;
+        cached.allowed |= if is_allowed { bit } else { 0 };
         is_allowed
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use millrace_replication::cluster::{Acl, Operation, PatternType, Permission};
 
-use super::operations::is_about;
+use super::operations::covers_operation;
 use super::{Resource, Rules, Subject, Verdict};
 
 /// The explanation of an authorization decision.
@@ -15,7 +15,7 @@ pub struct Explanation {
     /// The reason for the decision.
     pub reason: Reason,
     /// The changes that together would allow the operation. Empty if it is already allowed.
-    pub remedies: Vec<Remedy>,
+    pub fixes: Vec<AclFix>,
 }
 
 /// The reason for an authorization decision.
@@ -33,7 +33,7 @@ pub enum Reason {
 
 /// A change of the rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Remedy {
+pub enum AclFix {
     /// Add this rule.
     Add(Acl),
     /// Remove this rule.
@@ -47,9 +47,9 @@ impl Rules {
         &self,
         subject: Subject<'_>,
         operation: Operation,
-        with: Resource<'_>,
+        resource: Resource<'_>,
     ) -> Explanation {
-        let verdict = self.decide(subject, operation, with);
+        let verdict = self.decide(subject, operation, resource);
         let is_allowed = verdict.is_allowed();
         let reason = match verdict {
             Verdict::SuperUser => Reason::SuperUser,
@@ -57,32 +57,32 @@ impl Rules {
             Verdict::NotAllowed => Reason::NotAllowed,
             Verdict::NoRules { .. } => Reason::NoRules,
         };
-        let remedies = match is_allowed {
+        let fixes = match is_allowed {
             true => Vec::new(),
-            false => self.remedies(subject, operation, with),
+            false => self.fixes(subject, operation, resource),
         };
         Explanation {
             is_allowed,
             reason,
-            remedies,
+            fixes,
         }
     }
 
-    fn remedies(
+    fn fixes(
         &self,
         subject: Subject<'_>,
         operation: Operation,
-        with: Resource<'_>,
-    ) -> Vec<Remedy> {
-        let about = self.applying(subject, with).map(|rule| &*rule.acl);
-        let (denied, allowed): (Vec<&Acl>, Vec<&Acl>) = about
-            .filter(|acl| is_about(acl, operation))
+        resource: Resource<'_>,
+    ) -> Vec<AclFix> {
+        let matching = self.matching(subject, resource).map(|rule| &*rule.acl);
+        let (denied, allowed): (Vec<&Acl>, Vec<&Acl>) = matching
+            .filter(|acl| covers_operation(acl, operation))
             .partition(|acl| acl.permission == Permission::Deny);
-        let mut remedies: Vec<_> = denied.into_iter().cloned().map(Remedy::Remove).collect();
+        let mut fixes: Vec<_> = denied.into_iter().cloned().map(AclFix::Remove).collect();
         if allowed.is_empty() {
-            remedies.push(Remedy::Add(Acl {
-                resource: with.kind,
-                name: with.name.to_owned(),
+            fixes.push(AclFix::Add(Acl {
+                resource: resource.kind,
+                name: resource.name.to_owned(),
                 pattern: PatternType::Literal,
                 principal: subject.principal.to_string(),
                 host: "*".to_owned(),
@@ -90,7 +90,7 @@ impl Rules {
                 permission: Permission::Allow,
             }));
         }
-        remedies
+        fixes
     }
 }
 
@@ -106,7 +106,7 @@ impl fmt::Display for Reason {
 }
 
 /// Formats the remedy as `kafka-acls.sh` flags.
-impl fmt::Display for Remedy {
+impl fmt::Display for AclFix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Add(acl) => write!(f, "--add {}", Flags(acl)),

@@ -44,12 +44,12 @@ impl Host {
         let bits = u32::from(*bits);
         match (address, requested.to_canonical()) {
             (IpAddr::V4(address), IpAddr::V4(requested)) => {
-                let differ = address.to_bits() ^ requested.to_bits();
-                differ.leading_zeros() >= bits
+                let difference = address.to_bits() ^ requested.to_bits();
+                difference.leading_zeros() >= bits
             }
             (IpAddr::V6(address), IpAddr::V6(requested)) => {
-                let differ = address.to_bits() ^ requested.to_bits();
-                differ.leading_zeros() >= bits
+                let difference = address.to_bits() ^ requested.to_bits();
+                difference.leading_zeros() >= bits
             }
             _ => false,
         }
@@ -61,16 +61,16 @@ impl Host {
             None => (text, None),
         };
         let address: IpAddr = address.parse().ok()?;
-        let all = if address.is_ipv4() { 32 } else { 128 };
+        let max_bits = if address.is_ipv4() { 32 } else { 128 };
         let bits = match bits {
-            None => all,
+            None => max_bits,
             Some(bits) if bits.bytes().all(|digit| digit.is_ascii_digit()) => bits.parse().ok()?,
             Some(_) => return None,
         };
         // A dual-stack socket reports IPv4 addresses in mapped form, such as ::ffff:10.0.0.1.
         let canonical = address.to_canonical();
         let mapped = if canonical == address { 0 } else { 96 };
-        (mapped..=all).contains(&bits).then(|| Self::Range {
+        (mapped..=max_bits).contains(&bits).then(|| Self::Range {
             address: canonical,
             bits: bits - mapped,
         })
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn hosts_that_can_never_match_are_rejected() {
-        for none in [
+        for invalid in [
             "",
             "localhost",
             "10.0.0",
@@ -119,7 +119,7 @@ mod tests {
             "/8",
             "10.*",
         ] {
-            assert!(Host::parse(none).is_err(), "{none}");
+            assert!(Host::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

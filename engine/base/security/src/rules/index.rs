@@ -8,7 +8,7 @@ use millrace_replication::cluster::{
     Acl, Cluster, Operation, PatternType, Permission, ResourceType,
 };
 
-use super::operations::{is_about, operations_of};
+use super::operations::{covers_operation, operations_of};
 use super::patterns::{Patterns, PatternsBuilder};
 use super::{Host, Resource, Subject};
 use crate::{Principal, PrincipalError};
@@ -143,8 +143,13 @@ impl Rules {
 
     /// Returns whether the subject may perform the operation on the resource.
     #[must_use]
-    pub fn allows(&self, subject: Subject<'_>, operation: Operation, with: Resource<'_>) -> bool {
-        self.decide(subject, operation, with).is_allowed()
+    pub fn allows(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.decide(subject, operation, resource).is_allowed()
     }
 
     /// Decides whether the subject may perform the operation on the resource, and why.
@@ -153,15 +158,15 @@ impl Rules {
         &self,
         subject: Subject<'_>,
         operation: Operation,
-        with: Resource<'_>,
+        resource: Resource<'_>,
     ) -> Verdict<'_> {
         if self.policy.super_users.contains(subject.principal) {
             return Verdict::SuperUser;
         }
         let mut allowed = None;
         for rule in self
-            .applying(subject, with)
-            .filter(|rule| is_about(&rule.acl, operation))
+            .matching(subject, resource)
+            .filter(|rule| covers_operation(&rule.acl, operation))
         {
             match rule.acl.permission {
                 Permission::Deny => return Verdict::Denied(&rule.acl),
@@ -170,7 +175,7 @@ impl Rules {
         }
         match allowed {
             Some(acl) => Verdict::Allowed(acl),
-            None if self.has_rules_for(with) => Verdict::NotAllowed,
+            None if self.has_rules_for(resource) => Verdict::NotAllowed,
             None => Verdict::NoRules {
                 allowed: self.policy.allow_everyone_if_no_acl_found,
             },
@@ -195,7 +200,7 @@ impl Rules {
                 .of(subject)
                 .flat_map(|kinds| kinds[kind_index(kind)].all());
             let rules = of_kind.flat_map(|(.., rules)| rules);
-            rules.filter(|rule| rule.counts_for(subject) && is_about(&rule.acl, operation))
+            rules.filter(|rule| rule.applies_to(subject) && covers_operation(&rule.acl, operation))
         };
         let denials: Vec<&Acl> = rules()
             .filter(|rule| rule.acl.permission == Permission::Deny)
@@ -219,35 +224,36 @@ impl Rules {
 
     /// Returns Kafka's `authorized_operations` bit field for the subject and the resource.
     #[must_use]
-    pub fn authorized_operations(&self, subject: Subject<'_>, with: Resource<'_>) -> i32 {
-        let all = operations_of(with.kind).iter();
-        let allowed = all.filter(|operation| self.allows(subject, **operation, with));
+    pub fn authorized_operations(&self, subject: Subject<'_>, resource: Resource<'_>) -> i32 {
+        let operations = operations_of(resource.kind).iter();
+        let allowed = operations.filter(|operation| self.allows(subject, **operation, resource));
         allowed.fold(0, |bits, operation| bits | 1 << operation.number())
     }
 
     /// Returns the rules that match the subject and the resource, for any operation.
-    pub(super) fn applying<'a>(
+    pub(super) fn matching<'a>(
         &'a self,
         subject: Subject<'_>,
-        with: Resource<'_>,
+        resource: Resource<'_>,
     ) -> impl Iterator<Item = &'a Rule> {
         let of_kind = self
             .of(subject)
-            .map(move |kinds| &kinds[kind_index(with.kind)]);
-        let rules = of_kind.flat_map(move |patterns| patterns.applying(with.name).flatten());
-        rules.filter(move |rule| rule.counts_for(subject))
+            .map(move |kinds| &kinds[kind_index(resource.kind)]);
+        let rules = of_kind.flat_map(move |patterns| patterns.matching(resource.name).flatten());
+        rules.filter(move |rule| rule.applies_to(subject))
     }
 
     fn of(&self, subject: Subject<'_>) -> impl Iterator<Item = &ByKind<Vec<Rule>>> {
-        let own = subject.principal.as_str();
-        let own = (own != WILDCARD_PRINCIPAL).then(|| self.by_principal.get(own));
-        own.flatten()
+        let principal = subject.principal.as_str();
+        let principal = (principal != WILDCARD_PRINCIPAL).then(|| self.by_principal.get(principal));
+        principal
+            .flatten()
             .into_iter()
             .chain(self.by_principal.get(WILDCARD_PRINCIPAL))
     }
 
-    fn has_rules_for(&self, with: Resource<'_>) -> bool {
-        let mut patterns = self.any_principal[kind_index(with.kind)].applying(with.name);
+    fn has_rules_for(&self, resource: Resource<'_>) -> bool {
+        let mut patterns = self.any_principal[kind_index(resource.kind)].matching(resource.name);
         patterns.next().is_some()
     }
 }
@@ -255,7 +261,7 @@ impl Rules {
 impl Rule {
     /// Returns whether the rule applies to the caller's address. A rule with an unparsable host
     /// applies only if it denies.
-    fn counts_for(&self, subject: Subject<'_>) -> bool {
+    fn applies_to(&self, subject: Subject<'_>) -> bool {
         match self.host {
             Some(host) => host.has(subject.address),
             None => self.acl.permission == Permission::Deny,

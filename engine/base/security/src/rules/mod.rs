@@ -38,7 +38,7 @@ use millrace_replication::cluster::{Acl, ResourceType};
 use crate::Principal;
 
 pub use cache::PermissionCache;
-pub use explain::{Explanation, Reason, Remedy};
+pub use explain::{AclFix, Explanation, Reason};
 pub use host::{Host, HostError};
 pub use index::{Policy, Rules, RulesVersion, Verdict};
 pub use operations::operations_of;

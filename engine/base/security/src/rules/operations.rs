@@ -40,7 +40,7 @@ pub const fn operations_of(kind: ResourceType) -> &'static [Operation] {
 }
 
 /// Returns whether a rule covers an operation. Only allow rules imply further operations.
-pub(super) fn is_about(acl: &Acl, requested: Operation) -> bool {
+pub(super) fn covers_operation(acl: &Acl, requested: Operation) -> bool {
     use Operation as O;
     if acl.operation == requested || acl.operation == O::All {
         return true;

@@ -75,7 +75,7 @@ impl<T: Default> PatternsBuilder<T> {
 
 impl<T> Patterns<T> {
     /// Returns the values of all patterns that match a name.
-    pub(super) fn applying(&self, name: &str) -> impl Iterator<Item = &T> {
+    pub(super) fn matching(&self, name: &str) -> impl Iterator<Item = &T> {
         let literal = self.literals.get(name);
         // A resource named `*` must not match the wildcard twice.
         let wildcard = self.literals.get(WILDCARD).filter(|_| name != WILDCARD);
@@ -83,8 +83,8 @@ impl<T> Patterns<T> {
             .prefixes
             .partition_point(|prefix| &*prefix.text <= name);
         let last = before.checked_sub(1);
-        let up = std::iter::successors(last, |at| self.prefixes[*at].parent);
-        let prefixes = up.map(|at| &self.prefixes[at]);
+        let ancestors = std::iter::successors(last, |at| self.prefixes[*at].parent);
+        let prefixes = ancestors.map(|at| &self.prefixes[at]);
         let prefixes = prefixes.filter(|prefix| name.starts_with(&*prefix.text));
         literal
             .into_iter()
@@ -105,41 +105,45 @@ impl<T> Patterns<T> {
 mod tests {
     use super::*;
 
-    fn found(prefixes: &[&str], name: &str) -> Vec<String> {
-        let mut gathered = PatternsBuilder::<String>::default();
+    fn matching_prefixes(prefixes: &[&str], name: &str) -> Vec<String> {
+        let mut builder = PatternsBuilder::<String>::default();
         for prefix in prefixes {
-            *gathered.of(PatternType::Prefixed, prefix) = (*prefix).to_owned();
+            *builder.of(PatternType::Prefixed, prefix) = (*prefix).to_owned();
         }
-        let patterns = gathered.sorted();
-        let mut found: Vec<_> = patterns.applying(name).cloned().collect();
-        found.sort();
-        found
+        let patterns = builder.sorted();
+        let mut matches: Vec<_> = patterns.matching(name).cloned().collect();
+        matches.sort();
+        matches
     }
 
     /// Kafka once skipped single-letter prefixes (apache/kafka#12695).
     #[test]
     fn every_prefix_matches_in_any_insertion_order() {
-        let mut all = ["foobar", "fooa", "f", "foo", "fop", "g"];
-        for turn in 0..all.len() {
-            all.rotate_left(1);
-            assert_eq!(found(&all, "foobar"), ["f", "foo", "foobar"], "{turn}");
-            assert_eq!(found(&all, "fooz"), ["f", "foo"]);
-            assert_eq!(found(&all, "fz"), ["f"]);
-            assert_eq!(found(&all, "e"), [""; 0]);
+        let mut prefixes = ["foobar", "fooa", "f", "foo", "fop", "g"];
+        for rotation in 0..prefixes.len() {
+            prefixes.rotate_left(1);
+            assert_eq!(
+                matching_prefixes(&prefixes, "foobar"),
+                ["f", "foo", "foobar"],
+                "{rotation}"
+            );
+            assert_eq!(matching_prefixes(&prefixes, "fooz"), ["f", "foo"]);
+            assert_eq!(matching_prefixes(&prefixes, "fz"), ["f"]);
+            assert_eq!(matching_prefixes(&prefixes, "e"), [""; 0]);
         }
     }
 
     #[test]
     fn literal_names_and_the_wildcard_match_once() {
-        let mut gathered = PatternsBuilder::<u8>::default();
-        *gathered.of(PatternType::Literal, "a") = 1;
-        *gathered.of(PatternType::Literal, "*") = 2;
-        *gathered.of(PatternType::Prefixed, "*") = 3;
-        let patterns = gathered.sorted();
-        let applying = |name| patterns.applying(name).copied().collect::<Vec<_>>();
-        assert_eq!(applying("a"), [1, 2]);
-        assert_eq!(applying("b"), [2]);
-        assert_eq!(applying("*"), [2, 3]);
+        let mut builder = PatternsBuilder::<u8>::default();
+        *builder.of(PatternType::Literal, "a") = 1;
+        *builder.of(PatternType::Literal, "*") = 2;
+        *builder.of(PatternType::Prefixed, "*") = 3;
+        let patterns = builder.sorted();
+        let matching = |name| patterns.matching(name).copied().collect::<Vec<_>>();
+        assert_eq!(matching("a"), [1, 2]);
+        assert_eq!(matching("b"), [2]);
+        assert_eq!(matching("*"), [2, 3]);
         assert_eq!(patterns.all().count(), 3);
     }
 }

@@ -22,25 +22,21 @@ const MATCH: i8 = 2;
 /// valid only in filters.
 pub fn created_acl(request: &AclCreation) -> Result<Acl, Rejection> {
     let acl = Acl {
-        resource: known(
+        resource: decode_known(
             "resource type",
             request.resource_type,
-            ResourceType::from_number,
+            ResourceType::from_code,
         )?,
         name: request.resource_name.clone(),
-        pattern: known(
+        pattern: decode_known(
             "pattern type",
             request.resource_pattern_type,
-            PatternType::from_number,
+            PatternType::from_code,
         )?,
         principal: request.principal.clone(),
         host: request.host.clone(),
-        operation: known("operation", request.operation, Operation::from_number)?,
-        permission: known(
-            "permission",
-            request.permission_type,
-            Permission::from_number,
-        )?,
+        operation: decode_known("operation", request.operation, Operation::from_code)?,
+        permission: decode_known("permission", request.permission_type, Permission::from_code)?,
     };
     acl.check()?;
     match Host::parse(&acl.host) {
@@ -96,34 +92,42 @@ pub(crate) fn filter(
     let pattern = match pattern {
         ANY => PatternFilter::Any,
         MATCH => PatternFilter::Match,
-        number => PatternFilter::Only(known("pattern type", number, PatternType::from_number)?),
+        number => PatternFilter::Only(decode_known(
+            "pattern type",
+            number,
+            PatternType::from_code,
+        )?),
     };
     Ok(AclFilter {
-        resource: sought("resource type", resource, ResourceType::from_number)?,
+        resource: decode_filter("resource type", resource, ResourceType::from_code)?,
         name: name.clone(),
         pattern,
         principal: principal.clone(),
         host: host.clone(),
-        operation: sought("operation", operation, Operation::from_number)?,
-        permission: sought("permission", permission, Permission::from_number)?,
+        operation: decode_filter("operation", operation, Operation::from_code)?,
+        permission: decode_filter("permission", permission, Permission::from_code)?,
     })
 }
 
-fn sought<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<Option<T>, Rejection> {
+fn decode_filter<T>(
+    field: &str,
+    number: i8,
+    decode: fn(i8) -> Option<T>,
+) -> Result<Option<T>, Rejection> {
     match number {
         ANY => Ok(None),
-        number => known(what, number, of).map(Some),
+        number => decode_known(field, number, decode).map(Some),
     }
 }
 
-fn known<T>(what: &str, number: i8, of: fn(i8) -> Option<T>) -> Result<T, Rejection> {
+fn decode_known<T>(field: &str, number: i8, decode: fn(i8) -> Option<T>) -> Result<T, Rejection> {
     let unknown = || {
         Rejection::new(
             ErrorCode::InvalidRequest,
-            format!("{number} is not a valid {what} here"),
+            format!("{number} is not a valid {field} here"),
         )
     };
-    of(number).ok_or_else(unknown)
+    decode(number).ok_or_else(unknown)
 }
 
 #[cfg(test)]

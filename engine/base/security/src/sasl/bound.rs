@@ -8,13 +8,13 @@ use base64::prelude::BASE64_STANDARD;
 use millrace_replication::cluster::{Cluster, ScramMechanism};
 use millrace_wire::{LOGIN_HEADER, LOGIN_KEY_LEN};
 
-use super::scram::{AwaitsProof, NONCE_LEN};
+use super::scram::{NONCE_LEN, PendingProof};
 use super::{ClientFirst, Decoy, JaasCheck, JaasUsers, LoginFailure};
 
 /// A channel-bound login in which the broker has sent the salt and awaits the client's proof.
 #[derive(Debug)]
 pub struct BoundLogin {
-    awaits: AwaitsProof,
+    pending: PendingProof,
     mechanism: ScramMechanism,
     /// The base64-encoded channel binding that the proof must cover.
     binding: String,
@@ -50,15 +50,15 @@ impl BoundLogin {
             return Err(LoginFailure::DelegationToken);
         }
         // Use the user's strongest mechanism. Unknown users get SHA-512, like most real ones.
-        let known = users.credentials(&first.user).iter();
-        let known = known.map(|known| known.mechanism).max();
-        let mechanism = known.unwrap_or(ScramMechanism::Sha512);
+        let strongest = users.credentials(&first.user).iter();
+        let strongest = strongest.map(|strongest| strongest.mechanism).max();
+        let mechanism = strongest.unwrap_or(ScramMechanism::Sha512);
         let stored = |user: &str| users.credential(user, mechanism);
-        let awaits = AwaitsProof::begin(mechanism, &first, stored, decoy, nonce)?;
+        let pending = PendingProof::begin(mechanism, &first, stored, decoy, nonce)?;
         let header = [LOGIN_HEADER.as_bytes(), key].concat();
         Ok(Self {
             binding: BASE64_STANDARD.encode(&header),
-            awaits: awaits.bound_by(header),
+            pending: pending.with_channel_binding(header),
             mechanism,
         })
     }
@@ -72,13 +72,13 @@ impl BoundLogin {
     /// Returns the challenge to send to the client.
     #[must_use]
     pub fn challenge(&self) -> &[u8] {
-        self.awaits.challenge()
+        self.pending.challenge()
     }
 
     /// Returns the user name that the client claimed.
     #[must_use]
     pub fn claimed(&self) -> &str {
-        self.awaits.user()
+        self.pending.user()
     }
 
     /// Handles the final message. `users` is the current metadata.
@@ -88,13 +88,13 @@ impl BoundLogin {
     pub fn finish(&self, message: &[u8], users: &Cluster) -> Result<BoundUser, LoginFailure> {
         let bound = format!("c={},", self.binding);
         if !message.starts_with(bound.as_bytes()) {
-            return Err(LoginFailure::OtherConnection);
+            return Err(LoginFailure::ChannelBindingMismatch);
         }
-        let response = self.awaits.finish(message)?;
-        self.awaits.check_still_known(users)?;
+        let response = self.pending.finish(message)?;
+        self.pending.check_still_valid(users)?;
         Ok(BoundUser {
             response,
-            name: self.awaits.user().to_owned(),
+            name: self.pending.user().to_owned(),
         })
     }
 
@@ -108,7 +108,7 @@ impl BoundLogin {
         failure: LoginFailure,
         users: &JaasUsers,
     ) -> Result<JaasCheck, LoginFailure> {
-        JaasCheck::after(failure, &self.awaits, message, users)
+        JaasCheck::after_failure(failure, &self.pending, message, users)
     }
 }
 
@@ -133,7 +133,10 @@ mod tests {
             let last = format!("c={header},{nonces},p={proof}");
             login.finish(last.as_bytes(), &users)
         };
-        assert_eq!(last([2; LOGIN_KEY_LEN]), Err(LoginFailure::OtherConnection));
+        assert_eq!(
+            last([2; LOGIN_KEY_LEN]),
+            Err(LoginFailure::ChannelBindingMismatch)
+        );
         assert_eq!(last([1; LOGIN_KEY_LEN]), Err(LoginFailure::UnknownUser));
         // A login without this binding could be relayed.
         for message in ["n,,n=alice,r=abc", "p=tls-unique,,n=alice,r=abc", ""] {

@@ -3,7 +3,7 @@
 use super::delegated::{TokenCheck, TokenProof};
 use super::exchange::{Authenticated, UserSource};
 use super::password::{CheckedPlain, PlainCheck};
-use super::scram::AwaitsProof;
+use super::scram::PendingProof;
 use super::{BoundUser, JaasUsers, LoginFailure, Verifiers};
 use crate::{Now, Secret};
 
@@ -33,7 +33,7 @@ enum Checked {
 /// the client already has, so the challenge does not reveal which JAAS users exist.
 #[derive(Debug)]
 pub struct JaasCheck {
-    awaits: AwaitsProof,
+    pending: PendingProof,
     message: Vec<u8>,
     passwords: Vec<Secret>,
     /// The failure of the check against the cluster's users.
@@ -58,7 +58,7 @@ impl CheckedPassword {
     #[must_use]
     pub fn proven_token(&self) -> Option<&str> {
         match &self.0 {
-            Checked::Token(Ok(proof)) => Some(proof.awaits.user()),
+            Checked::Token(Ok(proof)) => Some(proof.pending.user()),
             _ => None,
         }
     }
@@ -67,21 +67,21 @@ impl CheckedPassword {
     pub(super) fn verdict(
         self,
         now: Now,
-        by: &mut Verifiers<'_>,
+        verifiers: &mut Verifiers<'_>,
     ) -> Result<Authenticated, LoginFailure> {
         match self.0 {
             Checked::Plain(checked) => {
-                let is_jaas_user = by.jaas_users.contains(checked.user());
-                match checked.verdict(by.users, by.passwords) {
+                let is_jaas_user = verifiers.jaas_users.contains(checked.user());
+                match checked.verdict(verifiers.users, verifiers.passwords) {
                     Ok(user) => Ok(Authenticated::by_password(user, UserSource::Cluster)),
                     Err(_) if is_jaas_user => Err(LoginFailure::WrongPassword),
                     Err(failure) => Err(failure),
                 }
             }
-            Checked::Token(proof) => proof?.verdict(now, by),
+            Checked::Token(proof) => proof?.verdict(now, verifiers),
             Checked::Jaas(checked) => {
                 let BoundUser { name, response } = checked?;
-                if !by.jaas_users.contains(&name) {
+                if !verifiers.jaas_users.contains(&name) {
                     return Err(LoginFailure::UnknownUser);
                 }
                 Ok(Authenticated {
@@ -96,9 +96,9 @@ impl CheckedPassword {
 impl JaasCheck {
     /// Creates the check for a final message that the cluster's users rejected with `failure`.
     /// Returns `failure` if there are no JAAS users, or if another password would not help.
-    pub(super) fn after(
+    pub(super) fn after_failure(
         failure: LoginFailure,
-        awaits: &AwaitsProof,
+        pending: &PendingProof,
         message: &[u8],
         users: &JaasUsers,
     ) -> Result<Self, LoginFailure> {
@@ -110,9 +110,9 @@ impl JaasCheck {
             return Err(failure);
         }
         Ok(Self {
-            awaits: awaits.clone(),
+            pending: pending.clone(),
             message: message.to_vec(),
-            passwords: users.passwords_of(awaits.user()),
+            passwords: users.passwords_of(pending.user()),
             failure,
         })
     }
@@ -123,17 +123,17 @@ impl JaasCheck {
     /// The proof matches none of the user's passwords.
     pub fn run(self) -> Result<BoundUser, LoginFailure> {
         if self.passwords.is_empty() {
-            std::hint::black_box(self.awaits.with_password(None));
+            std::hint::black_box(self.pending.with_password(None));
             return Err(self.failure);
         }
         let finish = |password: &Secret| {
-            let awaits = self.awaits.with_password(Some(password));
-            awaits.finish(&self.message).ok()
+            let pending = self.pending.with_password(Some(password));
+            pending.finish(&self.message).ok()
         };
         let response = self.passwords.iter().find_map(finish);
         Ok(BoundUser {
             response: response.ok_or(LoginFailure::WrongPassword)?,
-            name: self.awaits.user().to_owned(),
+            name: self.pending.user().to_owned(),
         })
     }
 }

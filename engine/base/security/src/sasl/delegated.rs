@@ -10,7 +10,7 @@ use millrace_replication::cluster::{Cluster, ScramCredential};
 
 use super::check::Check;
 use super::exchange::{Authenticated, Outcome, UserSource};
-use super::scram::AwaitsProof;
+use super::scram::PendingProof;
 use super::{LoginFailure, PasswordCheck, Verifiers};
 use crate::Now;
 use crate::delegation::DelegationKey;
@@ -37,7 +37,7 @@ pub struct TokenLogin {
 /// A proof whose credential has not been derived yet.
 #[derive(Debug)]
 pub(super) struct TokenCheck {
-    awaits: AwaitsProof,
+    pending: PendingProof,
     message: Vec<u8>,
     key: DelegationKey,
 }
@@ -45,7 +45,7 @@ pub(super) struct TokenCheck {
 /// A valid proof for a token that has not been looked up yet.
 #[derive(Debug)]
 pub(super) struct TokenProof {
-    pub(super) awaits: AwaitsProof,
+    pub(super) pending: PendingProof,
     response: Vec<u8>,
     key: DelegationKey,
 }
@@ -73,30 +73,32 @@ impl TokenLogin {
 /// Handles the final message of a token login.
 pub(super) fn finish(
     now: Now,
-    awaits: AwaitsProof,
+    pending: PendingProof,
     message: &[u8],
-    by: &Verifiers<'_>,
+    verifiers: &Verifiers<'_>,
 ) -> Result<Outcome, LoginFailure> {
-    let verifier = by.delegation.ok_or(LoginFailure::DelegationDisabled)?;
+    let verifier = verifiers
+        .delegation
+        .ok_or(LoginFailure::DelegationDisabled)?;
     let key = verifier.key.clone();
     let cached = verifier
         .credentials
         .borrow()
-        .get(&awaits.credential().salt)
+        .get(&pending.credential().salt)
         .cloned();
-    if let Some(awaits) = cached.map(|cached| awaits.with_credential(cached))
-        && let Ok(response) = awaits.finish(message)
+    if let Some(pending) = cached.map(|cached| pending.with_credential(cached))
+        && let Ok(response) = pending.finish(message)
     {
         let proof = TokenProof {
-            awaits,
+            pending,
             response,
             key,
         };
-        return proof.verdict(now, by).map(Outcome::Authenticated);
+        return proof.verdict(now, verifiers).map(Outcome::Authenticated);
     }
     let message = message.to_vec();
     let check = Box::new(TokenCheck {
-        awaits,
+        pending,
         message,
         key,
     });
@@ -107,14 +109,14 @@ impl TokenCheck {
     /// Runs PBKDF2 and verifies the proof.
     pub(super) fn run(self) -> Result<TokenProof, LoginFailure> {
         let Self {
-            awaits,
+            pending,
             message,
             key,
         } = self;
-        let awaits = awaits.with_password(Some(&key.password(awaits.user())));
-        let response = awaits.finish(&message)?;
+        let pending = pending.with_password(Some(&key.password(pending.user())));
+        let response = pending.finish(&message)?;
         Ok(TokenProof {
-            awaits,
+            pending,
             response,
             key,
         })
@@ -126,15 +128,18 @@ impl TokenProof {
     pub(super) fn verdict(
         self,
         now: Now,
-        by: &Verifiers<'_>,
+        verifiers: &Verifiers<'_>,
     ) -> Result<Authenticated, LoginFailure> {
         // A reload may have replaced the key during the check.
-        let verifier = by.delegation.filter(|verifier| verifier.key == self.key);
+        let verifier = verifiers
+            .delegation
+            .filter(|verifier| verifier.key == self.key);
         let verifier = verifier.ok_or(LoginFailure::WrongPassword)?;
-        let token = by.users.token(self.awaits.user());
+        let token = verifiers.users.token(self.pending.user());
         let token = token.filter(|token| !token.has_expired(now.unix_ms));
         let token = token.ok_or(LoginFailure::DelegationExpired)?;
-        let (mut cache, credential) = (verifier.credentials.borrow_mut(), self.awaits.credential());
+        let (mut cache, credential) =
+            (verifier.credentials.borrow_mut(), self.pending.credential());
         cache.insert(credential.salt.clone(), credential.clone());
         if cache.len() > MAX_CACHED {
             cache.clear();
@@ -142,7 +147,7 @@ impl TokenProof {
         Ok(Authenticated {
             user: token.owner.clone(),
             response: self.response,
-            left_ms: Some(token.expiry_ms.abs_diff(now.unix_ms)),
+            remaining_ms: Some(token.expiry_ms.abs_diff(now.unix_ms)),
             source: UserSource::Delegation(Box::new(TokenLogin {
                 id: token.id.clone(),
                 expiry_ms: token.expiry_ms,

@@ -4,7 +4,7 @@ use super::check::{Check, JaasCheck, PasswordCheck};
 use super::delegated::{self, TokenLogin};
 use super::oauth_bearer::{REJECTION, SEPARATOR};
 use super::password::PlainCheck;
-use super::scram::{AwaitsProof, NONCE_LEN};
+use super::scram::{NONCE_LEN, PendingProof};
 use super::{BearerMessage, ClientFirst, Mechanism, PlainMessage, Verifiers};
 use crate::Now;
 use crate::token::TokenError;
@@ -32,7 +32,7 @@ pub enum LoginFailure {
     #[error(
         "the login is bound to another TLS connection: the connection to this broker may have been intercepted"
     )]
-    OtherConnection,
+    ChannelBindingMismatch,
     /// A native client sent a delegation token.
     #[error("the native protocol does not accept delegation tokens")]
     DelegationToken,
@@ -50,21 +50,21 @@ pub enum LoginFailure {
     NoIssuer,
     /// Re-authentication must not change the user.
     #[error("the client re-authenticated as another user")]
-    OtherUser,
+    UserChanged,
     /// Re-authentication must not change the mechanism.
     #[error("the client re-authenticated with another mechanism")]
-    OtherMechanism,
+    MechanismChanged,
 }
 
 /// The state of an exchange.
 #[derive(Debug)]
 pub(super) enum Exchange {
     /// No message has been received yet.
-    Fresh,
+    Initial,
     /// The SCRAM challenge has been sent.
-    Scram(Box<AwaitsProof>),
+    Scram(Box<PendingProof>),
     /// The SCRAM challenge for a delegation token has been sent.
-    Delegation(Box<AwaitsProof>),
+    Delegation(Box<PendingProof>),
     /// A password is being checked on another thread.
     Password,
     /// The token was rejected, and the client must acknowledge the error.
@@ -88,7 +88,7 @@ pub(super) struct Authenticated {
     pub(super) user: String,
     pub(super) response: Vec<u8>,
     /// The credential's remaining lifetime, if it expires.
-    pub(super) left_ms: Option<u64>,
+    pub(super) remaining_ms: Option<u64>,
     pub(super) source: UserSource,
 }
 
@@ -107,7 +107,7 @@ pub(super) enum UserSource {
 
 impl LoginFailure {
     /// Returns the failure for a wrong password or proof, depending on whether the user exists.
-    pub(super) const fn wrong(exists: bool) -> Self {
+    pub(super) const fn invalid_credentials(exists: bool) -> Self {
         match exists {
             true => Self::WrongPassword,
             false => Self::UnknownUser,
@@ -120,7 +120,7 @@ impl Authenticated {
         Self {
             user,
             response: Vec::new(),
-            left_ms: None,
+            remaining_ms: None,
             source,
         }
     }
@@ -134,31 +134,31 @@ impl Exchange {
         mechanism: Mechanism,
         message: &[u8],
         nonce: [u8; NONCE_LEN],
-        by: &Verifiers<'_>,
+        verifiers: &Verifiers<'_>,
     ) -> Result<Outcome, LoginFailure> {
         match (self, mechanism) {
-            (Self::Fresh, Mechanism::Plain) => plain(PlainMessage::parse(message)?, by),
-            (Self::Fresh, Mechanism::Scram(scram)) => {
+            (Self::Initial, Mechanism::Plain) => plain(PlainMessage::parse(message)?, verifiers),
+            (Self::Initial, Mechanism::Scram(scram)) => {
                 let first = ClientFirst::parse(message)?;
                 if first.is_token() {
-                    let awaits = AwaitsProof::for_token(scram, &first, by.decoy, nonce)?;
-                    let challenge = awaits.challenge().to_vec();
+                    let pending = PendingProof::for_token(scram, &first, verifiers.decoy, nonce)?;
+                    let challenge = pending.challenge().to_vec();
                     return Ok(Outcome::Continue(
-                        Self::Delegation(Box::new(awaits)),
+                        Self::Delegation(Box::new(pending)),
                         challenge,
                     ));
                 }
-                let known = |user: &str| by.users.credential(user, scram);
-                let awaits = AwaitsProof::begin(scram, &first, known, by.decoy, nonce)?;
-                let challenge = awaits.challenge().to_vec();
-                Ok(Outcome::Continue(Self::Scram(Box::new(awaits)), challenge))
+                let lookup = |user: &str| verifiers.users.credential(user, scram);
+                let pending = PendingProof::begin(scram, &first, lookup, verifiers.decoy, nonce)?;
+                let challenge = pending.challenge().to_vec();
+                Ok(Outcome::Continue(Self::Scram(Box::new(pending)), challenge))
             }
-            (Self::Fresh, Mechanism::OauthBearer) => Ok(match token(now, message, by) {
+            (Self::Initial, Mechanism::OauthBearer) => Ok(match token(now, message, verifiers) {
                 Ok(proven) => Outcome::Authenticated(proven),
                 Err(failure) => Outcome::Continue(Self::TokenRejected(failure), REJECTION.to_vec()),
             }),
-            (Self::Scram(awaits), _) => proof(&awaits, message, by),
-            (Self::Delegation(awaits), _) => delegated::finish(now, *awaits, message, by),
+            (Self::Scram(pending), _) => proof(&pending, message, verifiers),
+            (Self::Delegation(pending), _) => delegated::finish(now, *pending, message, verifiers),
             (Self::TokenRejected(failure), _) if message == [SEPARATOR] => Err(failure),
             (Self::TokenRejected(_), _) => Err(LoginFailure::Malformed("one ^A")),
             (Self::Password, _) => Err(LoginFailure::Malformed("waited for the password check")),
@@ -166,52 +166,61 @@ impl Exchange {
     }
 }
 
-fn plain(message: PlainMessage, by: &Verifiers<'_>) -> Result<Outcome, LoginFailure> {
+fn plain(message: PlainMessage, verifiers: &Verifiers<'_>) -> Result<Outcome, LoginFailure> {
     let accepted = |user, source| Outcome::Authenticated(Authenticated::by_password(user, source));
-    if by.jaas_users.accepts(&message.user, &message.password) {
+    if verifiers
+        .jaas_users
+        .accepts(&message.user, &message.password)
+    {
         return Ok(accepted(message.user, UserSource::Jaas));
     }
-    if by.jaas_users.is_exclusive() {
-        return Err(LoginFailure::wrong(by.jaas_users.contains(&message.user)));
+    if verifiers.jaas_users.is_exclusive() {
+        return Err(LoginFailure::invalid_credentials(
+            verifiers.jaas_users.contains(&message.user),
+        ));
     }
-    let check = PlainCheck::new(message, by.users, by.decoy);
-    Ok(match check.is_cached(by.passwords) {
+    let check = PlainCheck::new(message, verifiers.users, verifiers.decoy);
+    Ok(match check.is_cached(verifiers.passwords) {
         true => accepted(check.user().to_owned(), UserSource::Cluster),
         false => Outcome::Check(PasswordCheck(Check::Plain(check))),
     })
 }
 
 fn proof(
-    awaits: &AwaitsProof,
+    pending: &PendingProof,
     message: &[u8],
-    by: &Verifiers<'_>,
+    verifiers: &Verifiers<'_>,
 ) -> Result<Outcome, LoginFailure> {
-    match awaits.finish(message) {
+    match pending.finish(message) {
         Ok(response) => {
-            awaits.check_still_known(by.users)?;
+            pending.check_still_valid(verifiers.users)?;
             Ok(Outcome::Authenticated(Authenticated {
                 response,
-                ..Authenticated::by_password(awaits.user().to_owned(), UserSource::Cluster)
+                ..Authenticated::by_password(pending.user().to_owned(), UserSource::Cluster)
             }))
         }
         Err(failure) => {
-            let check = JaasCheck::after(failure, awaits, message, by.jaas_users)?;
+            let check = JaasCheck::after_failure(failure, pending, message, verifiers.jaas_users)?;
             Ok(Outcome::Check(PasswordCheck(Check::Jaas(Box::new(check)))))
         }
     }
 }
 
-fn token(now: Now, message: &[u8], by: &Verifiers<'_>) -> Result<Authenticated, LoginFailure> {
+fn token(
+    now: Now,
+    message: &[u8],
+    verifiers: &Verifiers<'_>,
+) -> Result<Authenticated, LoginFailure> {
     let BearerMessage { authorized, token } = BearerMessage::parse(message)?;
-    let verifier = by.tokens.ok_or(LoginFailure::NoIssuer)?;
+    let verifier = verifiers.tokens.ok_or(LoginFailure::NoIssuer)?;
     let verified = verifier.verify(&token, now.unix_ms)?;
-    if authorized.is_some_and(|named| named != verified.subject) {
+    if authorized.is_some_and(|authzid| authzid != verified.subject) {
         return Err(LoginFailure::OtherAuthorized);
     }
     Ok(Authenticated {
         user: verified.subject,
         response: Vec::new(),
-        left_ms: Some(verified.left_ms),
+        remaining_ms: Some(verified.remaining_ms),
         source: UserSource::External,
     })
 }

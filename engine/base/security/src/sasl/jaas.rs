@@ -46,7 +46,7 @@ impl JaasUsers {
     /// Returns whether the list has this user.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
-        self.users.iter().any(|(known, _)| known == name)
+        self.users.iter().any(|(user, _)| user == name)
     }
 
     /// Returns whether users that the cluster stores are excluded.
@@ -71,8 +71,9 @@ impl JaasUsers {
     /// Returns the passwords of a user. An empty password is never valid.
     pub(super) fn passwords_of(&self, name: &str) -> Vec<Secret> {
         let users = self.users.iter();
-        let own = users.filter(|(known, password)| known == name && !password.expose().is_empty());
-        own.map(|(_, password)| password.clone()).collect()
+        let matching =
+            users.filter(|(user, password)| user == name && !password.expose().is_empty());
+        matching.map(|(_, password)| password.clone()).collect()
     }
 }
 

@@ -44,7 +44,9 @@ impl Mechanism {
     /// Returns the mechanism with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.name() == name)
+        Self::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name() == name)
     }
 
     /// Returns whether an eavesdropper could reuse the credential. By default, such mechanisms are
@@ -92,11 +94,11 @@ mod tests {
 
     #[test]
     fn the_shorter_lifetime_applies() {
-        let with = SaslSettings::new;
-        assert_eq!(with(5_000).lifetime_ms(None), Some(5_000));
-        assert_eq!(with(0).lifetime_ms(None), None);
-        assert_eq!(with(0).lifetime_ms(Some(5)), Some(5));
-        let bounded = with(60_000);
+        let with_lifetime = SaslSettings::new;
+        assert_eq!(with_lifetime(5_000).lifetime_ms(None), Some(5_000));
+        assert_eq!(with_lifetime(0).lifetime_ms(None), None);
+        assert_eq!(with_lifetime(0).lifetime_ms(Some(5)), Some(5));
+        let bounded = with_lifetime(60_000);
         assert_eq!(bounded.lifetime_ms(Some(90_000)), Some(60_000));
         assert_eq!(bounded.lifetime_ms(Some(5)), Some(5));
     }

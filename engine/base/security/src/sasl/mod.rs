@@ -43,7 +43,7 @@ pub use delegated::{DelegationVerifier, TokenLogin};
 pub use exchange::LoginFailure;
 pub use jaas::JaasUsers;
 pub use mechanism::{Mechanism, SaslSettings};
-pub use password::GoodPasswords;
+pub use password::PasswordCache;
 pub use scram::{Decoy, NONCE_LEN};
 pub use session::{
     Admission, AuthenticateResponse, CloseReason, HandshakeResponse, Progress, Session, Verifiers,

@@ -31,7 +31,7 @@ impl BearerMessage {
         let header = std::str::from_utf8(parts.next()?).ok()?;
         let authorized = match header.strip_prefix("n,")?.strip_suffix(',')? {
             "" => None,
-            named => Some(sasl_name(named.strip_prefix("a=")?)?),
+            authzid => Some(sasl_name(authzid.strip_prefix("a=")?)?),
         };
         let mut token = None;
         for part in parts {

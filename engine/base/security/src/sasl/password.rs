@@ -21,15 +21,15 @@ use crate::credentials::from_password;
 const MAX_CACHED: usize = 10_000;
 
 /// The HMAC of a verified password.
-type Mark = [u8; 32];
+type PasswordTag = [u8; 32];
 
 /// A cache of verified passwords. Each shard has its own.
 ///
 /// **Invariant:** an entry covers the stored credential, so it becomes invalid when the password
 /// changes or the user is deleted.
-pub struct GoodPasswords {
+pub struct PasswordCache {
     key: hmac::Key,
-    marks: HashMap<String, Mark>,
+    tags: HashMap<String, PasswordTag>,
 }
 
 /// A pending check of a clear-text password against a stored credential.
@@ -45,33 +45,33 @@ pub(super) struct PlainCheck {
 #[derive(Debug)]
 pub(super) struct CheckedPlain {
     check: PlainCheck,
-    is_good: bool,
+    is_valid: bool,
 }
 
-impl GoodPasswords {
+impl PasswordCache {
     /// Creates an empty cache. `key` is generated randomly when the process starts.
     #[must_use]
     pub fn new(key: &Secret) -> Self {
         Self {
             key: hmac::Key::new(hmac::HMAC_SHA256, key.expose()),
-            marks: HashMap::new(),
+            tags: HashMap::new(),
         }
     }
 
-    fn remembers(&self, check: &PlainCheck) -> bool {
-        let known = self.marks.get(&check.message.user);
-        known.is_some_and(|known| known.ct_eq(&self.mark(check)).into())
+    fn contains(&self, check: &PlainCheck) -> bool {
+        let cached = self.tags.get(&check.message.user);
+        cached.is_some_and(|cached| cached.ct_eq(&self.tag(check)).into())
     }
 
-    fn remember(&mut self, check: &PlainCheck) {
-        if self.marks.len() >= MAX_CACHED {
-            self.marks.clear();
+    fn insert(&mut self, check: &PlainCheck) {
+        if self.tags.len() >= MAX_CACHED {
+            self.tags.clear();
         }
-        let mark = self.mark(check);
-        self.marks.insert(check.message.user.clone(), mark);
+        let mark = self.tag(check);
+        self.tags.insert(check.message.user.clone(), mark);
     }
 
-    fn mark(&self, check: &PlainCheck) -> Mark {
+    fn tag(&self, check: &PlainCheck) -> PasswordTag {
         let mut context = hmac::Context::with_key(&self.key);
         let PlainMessage { user, password } = &check.message;
         for part in [
@@ -87,9 +87,9 @@ impl GoodPasswords {
     }
 }
 
-impl fmt::Debug for GoodPasswords {
+impl fmt::Debug for PasswordCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "GoodPasswords({})", self.marks.len())
+        write!(f, "GoodPasswords({})", self.tags.len())
     }
 }
 
@@ -101,8 +101,8 @@ impl PlainCheck {
             Some((mechanism, credential.clone()))
         });
         let exists = stored.is_some();
-        let made_up = decoy.credential(user, ScramMechanism::Sha256);
-        let (mechanism, credential) = stored.unwrap_or((ScramMechanism::Sha256, made_up));
+        let fake = decoy.credential(user, ScramMechanism::Sha256);
+        let (mechanism, credential) = stored.unwrap_or((ScramMechanism::Sha256, fake));
         Self {
             message,
             mechanism,
@@ -112,8 +112,8 @@ impl PlainCheck {
     }
 
     /// Returns whether the password is cached and the user's credential is unchanged.
-    pub(super) fn is_cached(&self, passwords: &GoodPasswords) -> bool {
-        passwords.remembers(self) && self.exists
+    pub(super) fn is_cached(&self, passwords: &PasswordCache) -> bool {
+        passwords.contains(self) && self.exists
     }
 
     pub(super) fn user(&self) -> &str {
@@ -130,12 +130,12 @@ impl PlainCheck {
             exists,
         } = &self;
         let rounds = NonZeroU32::new(credential.iterations).unwrap_or(NonZeroU32::MIN);
-        let found = from_password(*mechanism, &message.password, &credential.salt, rounds);
-        let is_same = found.stored_key.ct_eq(&credential.stored_key);
-        let is_good = (is_same & Choice::from(u8::from(*exists))).into();
+        let derived = from_password(*mechanism, &message.password, &credential.salt, rounds);
+        let is_same = derived.stored_key.ct_eq(&credential.stored_key);
+        let is_valid = (is_same & Choice::from(u8::from(*exists))).into();
         CheckedPlain {
             check: self,
-            is_good,
+            is_valid,
         }
     }
 }
@@ -150,7 +150,7 @@ impl CheckedPlain {
     pub(super) fn verdict(
         self,
         users: &Cluster,
-        passwords: &mut GoodPasswords,
+        passwords: &mut PasswordCache,
     ) -> Result<String, LoginFailure> {
         let PlainCheck {
             message,
@@ -159,10 +159,10 @@ impl CheckedPlain {
             exists,
         } = &self.check;
         let is_known = users.credential(&message.user, *mechanism) == Some(credential);
-        if !self.is_good || !is_known {
-            return Err(LoginFailure::wrong(*exists));
+        if !self.is_valid || !is_known {
+            return Err(LoginFailure::invalid_credentials(*exists));
         }
-        passwords.remember(&self.check);
+        passwords.insert(&self.check);
         Ok(self.check.message.user)
     }
 }

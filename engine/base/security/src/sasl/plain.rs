@@ -51,11 +51,11 @@ mod tests {
     #[test]
     fn a_different_authorization_id_is_rejected() {
         let parse = |message: &str| PlainMessage::parse(message.as_bytes());
-        let good = PlainMessage {
+        let valid = PlainMessage {
             user: "alice".to_owned(),
             password: Secret::from("s,=\"ü".to_owned()),
         };
-        assert_eq!(parse("\0alice\0s,=\"ü"), Ok(good));
+        assert_eq!(parse("\0alice\0s,=\"ü"), Ok(valid));
         assert!(parse("alice\0alice\0p").is_ok());
         assert_eq!(parse("admin\0alice\0p"), Err(LoginFailure::OtherAuthorized));
         for malformed in [

@@ -26,7 +26,7 @@ pub struct Decoy(hmac::Key);
 
 /// A SCRAM exchange in which the broker has sent the salt and awaits the client's proof.
 #[derive(Clone, Debug)]
-pub(super) struct AwaitsProof {
+pub(super) struct PendingProof {
     mechanism: ScramMechanism,
     user: String,
     credential: ScramCredential,
@@ -47,11 +47,11 @@ impl Decoy {
 
     /// Returns a fake credential for a user. No known password matches it.
     pub(super) fn credential(&self, user: &str, mechanism: ScramMechanism) -> ScramCredential {
-        let drawn = |what: &str| {
-            let text = format!("{what} {} {user}", mechanism.number());
+        let drawn = |label: &str| {
+            let text = format!("{label} {} {user}", mechanism.number());
             hmac::sign(&self.0, text.as_bytes()).as_ref().to_vec()
         };
-        let cut = |what: &str, len| drawn(what)[..len].to_vec();
+        let cut = |label: &str, len| drawn(label)[..len].to_vec();
         ScramCredential {
             iterations: DEFAULT_ITERATIONS,
             salt: cut("salt", SALT_LEN),
@@ -67,27 +67,27 @@ impl fmt::Debug for Decoy {
     }
 }
 
-impl AwaitsProof {
-    /// Handles the first message. `known` looks up the user's credential, and `nonce` must be
+impl PendingProof {
+    /// Handles the first message. `stored` looks up the user's credential, and `nonce` must be
     /// random.
     pub(super) fn begin<'a>(
         mechanism: ScramMechanism,
         first: &ClientFirst<'_>,
-        known: impl FnOnce(&str) -> Option<&'a ScramCredential>,
+        stored: impl FnOnce(&str) -> Option<&'a ScramCredential>,
         decoy: &Decoy,
         nonce: [u8; NONCE_LEN],
     ) -> Result<Self, LoginFailure> {
         if first
             .authorized
             .as_ref()
-            .is_some_and(|named| *named != first.user)
+            .is_some_and(|authzid| *authzid != first.user)
         {
             return Err(LoginFailure::OtherAuthorized);
         }
-        let made_up = decoy.credential(&first.user, mechanism);
-        let known = known(&first.user);
-        let exists = known.is_some();
-        let credential = known.cloned().unwrap_or(made_up);
+        let fake = decoy.credential(&first.user, mechanism);
+        let stored = stored(&first.user);
+        let exists = stored.is_some();
+        let credential = stored.cloned().unwrap_or(fake);
         let nonce = format!("{}{}", first.nonce, BASE64_STANDARD.encode(nonce));
         let salt = BASE64_STANDARD.encode(&credential.salt);
         Ok(Self {
@@ -124,7 +124,7 @@ impl AwaitsProof {
     }
 
     /// Replaces the header that the client must repeat in its final message.
-    pub(super) fn bound_by(self, header: Vec<u8>) -> Self {
+    pub(super) fn with_channel_binding(self, header: Vec<u8>) -> Self {
         Self { header, ..self }
     }
 
@@ -163,11 +163,11 @@ impl AwaitsProof {
     }
 
     /// Fails if the user was deleted or its password changed since the exchange began.
-    pub(super) fn check_still_known(&self, users: &Cluster) -> Result<(), LoginFailure> {
+    pub(super) fn check_still_valid(&self, users: &Cluster) -> Result<(), LoginFailure> {
         let stored = users.credential(&self.user, self.mechanism);
         match stored == Some(&self.credential) {
             true => Ok(()),
-            false => Err(LoginFailure::wrong(stored.is_some())),
+            false => Err(LoginFailure::invalid_credentials(stored.is_some())),
         }
     }
 
@@ -185,7 +185,7 @@ impl AwaitsProof {
         if last.nonce != self.nonce && repeated != Some(self.nonce.as_str()) {
             return Err(LoginFailure::Nonce);
         }
-        let functions = Functions::of(self.mechanism);
+        let functions = Functions::for_mechanism(self.mechanism);
         let (first, server_first, last_bare) =
             (&self.first_bare, &self.server_first, last.without_proof);
         let messages = format!("{first},{server_first},{last_bare}");
@@ -196,10 +196,10 @@ impl AwaitsProof {
             return Err(LoginFailure::Malformed("a proof as long as the hash"));
         }
         let client_key = signature.iter().zip(&last.proof);
-        let client_key = Secret::new(client_key.map(|(one, other)| one ^ other).collect());
+        let client_key = Secret::new(client_key.map(|(byte, other)| byte ^ other).collect());
         let is_proven = functions.hash(client_key.expose()).ct_eq(stored_key);
         if !bool::from(is_proven & Choice::from(u8::from(self.exists))) {
-            return Err(LoginFailure::wrong(self.exists));
+            return Err(LoginFailure::invalid_credentials(self.exists));
         }
         let proof = functions.hmac(&self.credential.server_key, messages);
         Ok(format!("v={}", BASE64_STANDARD.encode(proof)).into_bytes())
@@ -238,13 +238,13 @@ mod tests {
         ..SHA_256
     };
 
-    fn awaits(declared: &TestVector, exists: bool) -> AwaitsProof {
+    fn pending_proof(declared: &TestVector, exists: bool) -> PendingProof {
         let salt = BASE64_STANDARD.decode(declared.salt).unwrap();
         let rounds = NonZeroU32::new(4_096).unwrap();
         let password = Secret::from("pencil".to_owned());
         let credential = from_password(declared.mechanism, &password, &salt, rounds);
         let first = ClientFirst::parse(declared.first.as_bytes()).unwrap();
-        AwaitsProof {
+        PendingProof {
             mechanism: declared.mechanism,
             user: first.user.clone(),
             credential,
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn the_rfc_7677_example_passes() {
         for declared in [SHA_256, SHA_512] {
-            let response = awaits(&declared, true)
+            let response = pending_proof(&declared, true)
                 .finish(declared.last.as_bytes())
                 .unwrap();
             assert_eq!(String::from_utf8(response).unwrap(), declared.response);
@@ -272,7 +272,9 @@ mod tests {
     #[test]
     fn an_old_librdkafka_logs_in() {
         let last = "c=biws,r=rOprNGfwEbeRWgbNEkqOrOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec=";
-        let response = awaits(&SHA_256, true).finish(last.as_bytes()).unwrap();
+        let response = pending_proof(&SHA_256, true)
+            .finish(last.as_bytes())
+            .unwrap();
         let expected = "v=3svB0h5EwFJ/+WVn2GpJ5uBzW8HEv9nm1rcYAhYlm0A=";
         assert_eq!(String::from_utf8(response).unwrap(), expected);
     }
@@ -303,11 +305,11 @@ mod tests {
 
     #[test]
     fn every_field_of_the_final_message_is_verified() {
-        let awaits = awaits(&SHA_256, true);
+        let pending = pending_proof(&SHA_256, true);
         let finish = |from: &str, to: &str| {
             let message = SHA_256.last.replace(from, to);
             assert_ne!(message, SHA_256.last);
-            awaits.finish(message.as_bytes()).unwrap_err()
+            pending.finish(message.as_bytes()).unwrap_err()
         };
         // Nonces in which only the end or only the beginning is correct.
         assert_eq!(finish("r=rOpr", "r=xOpr"), LoginFailure::Nonce);
@@ -322,21 +324,21 @@ mod tests {
             finish("AndVQ=", "AndA=="),
             LoginFailure::Malformed(_)
         ));
-        let other = awaits.finish(SHA_256.last.replace(",p=", ",x=1,p=").as_bytes());
+        let other = pending.finish(SHA_256.last.replace(",p=", ",x=1,p=").as_bytes());
         assert_eq!(other, Err(LoginFailure::WrongPassword));
     }
 
     #[test]
     fn an_unknown_user_fails_at_the_proof_with_a_stable_salt() {
-        let proof = awaits(&SHA_256, false).finish(SHA_256.last.as_bytes());
+        let proof = pending_proof(&SHA_256, false).finish(SHA_256.last.as_bytes());
         assert_eq!(proof, Err(LoginFailure::UnknownUser));
         let decoy = Decoy::new(&Secret::from("of the cluster".to_owned()));
-        let again = Decoy::new(&Secret::from("of the cluster".to_owned()));
+        let same_decoy = Decoy::new(&Secret::from("of the cluster".to_owned()));
         let (short, long) = (ScramMechanism::Sha256, ScramMechanism::Sha512);
-        let made_up = decoy.credential("unknown", short);
-        assert_eq!(made_up, again.credential("unknown", short));
-        assert_ne!(made_up.salt, decoy.credential("nobodz", short).salt);
-        assert_ne!(made_up.salt, decoy.credential("unknown", long).salt);
+        let fake = decoy.credential("unknown", short);
+        assert_eq!(fake, same_decoy.credential("unknown", short));
+        assert_ne!(fake.salt, decoy.credential("nobodz", short).salt);
+        assert_ne!(fake.salt, decoy.credential("unknown", long).salt);
         assert_eq!(decoy.credential("unknown", long).stored_key.len(), 64);
     }
 }

@@ -47,10 +47,10 @@ impl<'a> ClientFirst<'a> {
 
     fn parts(message: &'a str) -> Option<Self> {
         let authorization = message.strip_prefix("n,")?;
-        let (named, bare) = authorization.split_once(',')?;
-        let authorized = match named {
+        let (authzid, bare) = authorization.split_once(',')?;
+        let authorized = match authzid {
             "" => None,
-            named => Some(sasl_name(named.strip_prefix("a=")?)?),
+            authzid => Some(sasl_name(authzid.strip_prefix("a=")?)?),
         };
         let header = &message[..message.len() - bare.len()];
         let mut attributes = bare.split(',');
@@ -109,8 +109,8 @@ pub(super) fn sasl_name(written: &str) -> Option<String> {
 }
 
 fn is_extension(attribute: &str) -> bool {
-    let named = attribute.split_once('=');
-    named.is_some_and(|(name, _)| {
+    let pair = attribute.split_once('=');
+    pair.is_some_and(|(name, _)| {
         !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphabetic())
     })
 }
@@ -123,8 +123,8 @@ mod tests {
     fn names_are_unescaped() {
         assert_eq!(sasl_name("a=3Db=2Cc").as_deref(), Some("a=b,c"));
         assert_eq!(sasl_name("jürgen").as_deref(), Some("jürgen"));
-        for wrong in ["", "a=b", "a=", "a=2", "a=2c", "=ü", "a\0"] {
-            assert_eq!(sasl_name(wrong), None, "{wrong:?}");
+        for invalid in ["", "a=b", "a=", "a=2", "a=2c", "=ü", "a\0"] {
+            assert_eq!(sasl_name(invalid), None, "{invalid:?}");
         }
     }
 

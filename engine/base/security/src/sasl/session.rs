@@ -15,8 +15,8 @@ use millrace_replication::cluster::Cluster;
 
 use super::exchange::{Authenticated, Exchange, Outcome, UserSource};
 use super::{
-    CheckedPassword, ClientFirst, Decoy, DelegationVerifier, GoodPasswords, JaasUsers,
-    LoginFailure, Mechanism, NONCE_LEN, PasswordCheck, PlainMessage, SaslSettings, TokenLogin,
+    CheckedPassword, ClientFirst, Decoy, DelegationVerifier, JaasUsers, LoginFailure, Mechanism,
+    NONCE_LEN, PasswordCache, PasswordCheck, PlainMessage, SaslSettings, TokenLogin,
 };
 use crate::token::TokenVerifier;
 use crate::{Now, Principal};
@@ -34,7 +34,7 @@ pub struct Verifiers<'a> {
     /// The users in the listener's JAAS configuration.
     pub jaas_users: &'a JaasUsers,
     /// The cache of verified passwords.
-    pub passwords: &'a mut GoodPasswords,
+    pub passwords: &'a mut PasswordCache,
     /// The source of fake credentials for unknown users.
     pub decoy: &'a Decoy,
     /// The token verifier, if an issuer is configured.
@@ -60,7 +60,7 @@ enum State {
         mechanism: Mechanism,
         exchange: Exchange,
         /// The previous login, during re-authentication.
-        former: Option<Login>,
+        previous: Option<Login>,
     },
     Open(Login),
     Failed,
@@ -72,8 +72,8 @@ struct Login {
     /// `None` if the client did not authenticate by SASL.
     mechanism: Option<Mechanism>,
     source: UserSource,
-    began_ms: u64,
-    ends_ms: Option<u64>,
+    started_ms: u64,
+    expires_ms: Option<u64>,
 }
 
 /// How a request is handled, decided from its API key.
@@ -154,14 +154,14 @@ impl Session {
     /// Creates a session that needs no SASL, because it has a client certificate or authentication
     /// is not required.
     #[must_use]
-    pub const fn known(principal: Principal) -> Self {
+    pub const fn preauthenticated(principal: Principal) -> Self {
         Self {
             state: State::Open(Login {
                 principal,
                 mechanism: None,
                 source: UserSource::External,
-                began_ms: 0,
-                ends_ms: None,
+                started_ms: 0,
+                expires_ms: None,
             }),
             is_unframed: false,
         }
@@ -189,7 +189,7 @@ impl Session {
             },
             State::Open(login) => match api {
                 Some(ApiKey::SaslHandshake) if login.may_renew(now) => Admission::Login,
-                _ if login.is_over(now) => Admission::Close(CloseReason::Expired),
+                _ if login.is_expired(now) => Admission::Close(CloseReason::Expired),
                 Some(ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => {
                     Admission::IllegalState { closes: false }
                 }
@@ -209,7 +209,7 @@ impl Session {
     ) -> HandshakeResponse {
         let mechanisms = offered.iter().map(|mechanism| mechanism.name()).collect();
         let chosen = Mechanism::from_name(mechanism).filter(|chosen| offered.contains(chosen));
-        let former = match &self.state {
+        let previous = match &self.state {
             State::Authenticating { .. } => None,
             State::Open(login) => Some(login.clone()),
             State::LoggingIn { .. } | State::Failed => {
@@ -222,13 +222,13 @@ impl Session {
         };
         let (code, closes) = match chosen {
             // Re-authentication needs SaslAuthenticate (KIP-368).
-            _ if version < 1 && former.is_some() => (ErrorCode::UnsupportedVersion, true),
+            _ if version < 1 && previous.is_some() => (ErrorCode::UnsupportedVersion, true),
             None => (ErrorCode::UnsupportedSaslMechanism, false),
             Some(mechanism) => {
                 self.state = State::LoggingIn {
                     mechanism,
-                    exchange: Exchange::Fresh,
-                    former,
+                    exchange: Exchange::Initial,
+                    previous,
                 };
                 self.is_unframed = version < 1;
                 (ErrorCode::None, false)
@@ -250,7 +250,7 @@ impl Session {
 
     /// Returns the mechanism of the login in progress, if any.
     #[must_use]
-    pub const fn attempted(&self) -> Option<Mechanism> {
+    pub const fn attempted_mechanism(&self) -> Option<Mechanism> {
         match &self.state {
             State::LoggingIn { mechanism, .. } => Some(*mechanism),
             State::Authenticating { .. } | State::Open(_) | State::Failed => None,
@@ -263,7 +263,7 @@ impl Session {
     pub fn claimed(&self, message: &[u8]) -> Option<String> {
         let State::LoggingIn {
             mechanism,
-            exchange: Exchange::Fresh,
+            exchange: Exchange::Initial,
             ..
         } = &self.state
         else {
@@ -282,35 +282,35 @@ impl Session {
         now: Now,
         message: &[u8],
         nonce: [u8; NONCE_LEN],
-        by: &Verifiers<'_>,
+        verifiers: &Verifiers<'_>,
     ) -> Progress {
         let state = std::mem::replace(&mut self.state, State::Failed);
         let State::LoggingIn {
             mechanism,
             exchange,
-            former,
+            previous,
         } = state
         else {
             self.state = state;
-            return Progress::Response(AuthenticateResponse::illegal());
+            return Progress::Response(AuthenticateResponse::illegal_state());
         };
-        let same = former
+        let is_same_mechanism = previous
             .as_ref()
             .is_none_or(|it| it.mechanism == Some(mechanism));
-        let result = match same {
-            true => exchange.handle_message(now, mechanism, message, nonce, by),
-            false => Err(LoginFailure::OtherMechanism),
+        let result = match is_same_mechanism {
+            true => exchange.handle_message(now, mechanism, message, nonce, verifiers),
+            false => Err(LoginFailure::MechanismChanged),
         };
         let (exchange, progress) = match result {
             Err(failure) => {
                 return Progress::Response(AuthenticateResponse::rejection(mechanism, failure));
             }
             Ok(Outcome::Authenticated(proven)) => {
-                let response = self.open(now, mechanism, former, proven, by.settings);
+                let response = self.open(now, mechanism, previous, proven, verifiers.settings);
                 return Progress::Response(response);
             }
             Ok(Outcome::Continue(exchange, challenge)) => {
-                let response = AuthenticateResponse::good(challenge, None);
+                let response = AuthenticateResponse::success(challenge, None);
                 (exchange, Progress::Response(response))
             }
             Ok(Outcome::Check(check)) => (Exchange::Password, Progress::Check(check)),
@@ -318,7 +318,7 @@ impl Session {
         self.state = State::LoggingIn {
             mechanism,
             exchange,
-            former,
+            previous,
         };
         progress
     }
@@ -328,18 +328,18 @@ impl Session {
         &mut self,
         now: Now,
         password: CheckedPassword,
-        by: &mut Verifiers<'_>,
+        verifiers: &mut Verifiers<'_>,
     ) -> AuthenticateResponse {
         match std::mem::replace(&mut self.state, State::Failed) {
             State::LoggingIn {
                 mechanism,
                 exchange: Exchange::Password,
-                former,
-            } => match password.verdict(now, by) {
-                Ok(proven) => self.open(now, mechanism, former, proven, by.settings),
+                previous,
+            } => match password.verdict(now, verifiers) {
+                Ok(proven) => self.open(now, mechanism, previous, proven, verifiers.settings),
                 Err(failure) => AuthenticateResponse::rejection(mechanism, failure),
             },
-            _ => AuthenticateResponse::illegal(),
+            _ => AuthenticateResponse::illegal_state(),
         }
     }
 
@@ -378,7 +378,7 @@ impl Session {
     fn login(&self) -> Option<&Login> {
         match &self.state {
             State::Open(login) => Some(login),
-            State::LoggingIn { former, .. } => former.as_ref(),
+            State::LoggingIn { previous, .. } => previous.as_ref(),
             State::Authenticating { .. } | State::Failed => None,
         }
     }
@@ -387,23 +387,23 @@ impl Session {
         &mut self,
         now: Now,
         mechanism: Mechanism,
-        former: Option<Login>,
+        previous: Option<Login>,
         proven: Authenticated,
         settings: &SaslSettings,
     ) -> AuthenticateResponse {
         let principal = Principal::user(&proven.user);
-        if former.is_some_and(|former| former.principal != principal) {
-            return AuthenticateResponse::rejection(mechanism, LoginFailure::OtherUser);
+        if previous.is_some_and(|previous| previous.principal != principal) {
+            return AuthenticateResponse::rejection(mechanism, LoginFailure::UserChanged);
         }
-        let lifetime_ms = settings.lifetime_ms(proven.left_ms);
+        let lifetime_ms = settings.lifetime_ms(proven.remaining_ms);
         self.state = State::Open(Login {
             principal,
             mechanism: Some(mechanism),
             source: proven.source,
-            began_ms: now.steady_ms,
-            ends_ms: lifetime_ms.map(|lifetime| now.steady_ms.saturating_add(lifetime)),
+            started_ms: now.steady_ms,
+            expires_ms: lifetime_ms.map(|lifetime| now.steady_ms.saturating_add(lifetime)),
         });
-        AuthenticateResponse::good(proven.response, lifetime_ms)
+        AuthenticateResponse::success(proven.response, lifetime_ms)
     }
 }
 
@@ -415,17 +415,19 @@ impl Default for Session {
 
 impl Login {
     fn may_renew(&self, now: Now) -> bool {
-        let is_late = now.steady_ms.saturating_sub(self.began_ms) >= LOGIN_INTERVAL_MS;
-        self.ends_ms.is_some() && (is_late || self.is_over(now))
+        let has_interval_elapsed =
+            now.steady_ms.saturating_sub(self.started_ms) >= LOGIN_INTERVAL_MS;
+        self.expires_ms.is_some() && (has_interval_elapsed || self.is_expired(now))
     }
 
-    fn is_over(&self, now: Now) -> bool {
-        self.ends_ms.is_some_and(|ends| now.steady_ms >= ends)
+    fn is_expired(&self, now: Now) -> bool {
+        self.expires_ms
+            .is_some_and(|expires_ms| now.steady_ms >= expires_ms)
     }
 }
 
 impl AuthenticateResponse {
-    fn good(auth_bytes: Vec<u8>, lifetime_ms: Option<u64>) -> Self {
+    fn success(auth_bytes: Vec<u8>, lifetime_ms: Option<u64>) -> Self {
         let lifetime_ms = lifetime_ms.map(|lifetime| i64::try_from(lifetime).unwrap_or(i64::MAX));
         Self {
             code: ErrorCode::None,
@@ -443,15 +445,15 @@ impl AuthenticateResponse {
             code: ErrorCode::SaslAuthenticationFailed,
             message: Some(message),
             failure: Some(failure),
-            ..Self::good(Vec::new(), None)
+            ..Self::success(Vec::new(), None)
         }
     }
 
-    fn illegal() -> Self {
+    fn illegal_state() -> Self {
         Self {
             code: ErrorCode::IllegalSaslState,
             message: Some("SaslAuthenticate must follow SaslHandshake".to_owned()),
-            ..Self::good(Vec::new(), None)
+            ..Self::success(Vec::new(), None)
         }
     }
 }

@@ -55,7 +55,7 @@ impl Claims {
             (!text.is_empty()).then(|| text.to_owned())
         };
         let audiences = match claims.get("aud") {
-            Some(Value::Array(all)) => all.iter().filter_map(|one| text(Some(one))).collect(),
+            Some(Value::Array(values)) => values.iter().filter_map(|one| text(Some(one))).collect(),
             one => text(one).into_iter().collect(),
         };
         let not_before_ms = match claims.get("nbf") {
@@ -74,22 +74,28 @@ impl Claims {
 
     /// Returns the token's remaining lifetime. A token that has just expired stays valid within the
     /// allowed clock skew.
-    pub(super) fn left_ms(&self, now_ms: i64, clock_difference_ms: i64) -> Result<u64, TokenError> {
+    pub(super) fn remaining_ms(
+        &self,
+        now_ms: i64,
+        clock_difference_ms: i64,
+    ) -> Result<u64, TokenError> {
         let latest_start = now_ms.saturating_add(clock_difference_ms);
-        let starts = self
+        let start_ms = self
             .not_before_ms
             .unwrap_or(self.issued_ms)
             .max(self.issued_ms);
-        if starts > latest_start {
-            return Err(TokenError::Future);
+        if start_ms > latest_start {
+            return Err(TokenError::NotYetValid);
         }
-        let left = match self.expires_ms.saturating_sub(now_ms) {
-            left @ 1.. => left,
-            over => over.saturating_add(clock_difference_ms),
+        let remaining = match self.expires_ms.saturating_sub(now_ms) {
+            remaining @ 1.. => remaining,
+            overdue => overdue.saturating_add(clock_difference_ms),
         };
-        let left = u64::try_from(left).ok().filter(|left| *left > 0);
+        let remaining = u64::try_from(remaining)
+            .ok()
+            .filter(|remaining| *remaining > 0);
         let is_span = self.issued_ms <= self.expires_ms;
-        left.filter(|_| is_span).ok_or(TokenError::Expired)
+        remaining.filter(|_| is_span).ok_or(TokenError::Expired)
     }
 }
 

@@ -64,7 +64,7 @@ pub enum KeySetError {
 pub(super) struct Key {
     id: Option<String>,
     /// The algorithm that the issuer restricts the key to, if any.
-    only: Option<Algorithm>,
+    required_algorithm: Option<Algorithm>,
     material: Material,
 }
 
@@ -111,7 +111,9 @@ impl Algorithm {
     /// Returns the algorithm with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.name() == name)
+        Self::ALL
+            .into_iter()
+            .find(|algorithm| algorithm.name() == name)
     }
 
     /// Returns the padding and hash function, or `None` if the algorithm does not use RSA.
@@ -151,17 +153,17 @@ impl KeySet {
     /// Returns the key that the header names. The key id may be omitted if only one key fits the
     /// algorithm.
     pub(super) fn find(&self, header: &Header) -> Result<&Key, TokenError> {
-        let fitting = self.0.iter().filter(|key| key.fits(header.algorithm));
+        let compatible = self.0.iter().filter(|key| key.supports(header.algorithm));
         match &header.key_id {
             Some(id) => {
-                let mut named = fitting.filter(|key| key.id.as_ref() == Some(id));
-                named
+                let mut matching = compatible.filter(|key| key.id.as_ref() == Some(id));
+                matching
                     .next()
-                    .ok_or_else(|| TokenError::UnknownKey(short(id)))
+                    .ok_or_else(|| TokenError::UnknownKey(truncate_key_id(id)))
             }
             None => {
-                let mut fitting = fitting;
-                match (fitting.next(), fitting.next()) {
+                let mut compatible = compatible;
+                match (compatible.next(), compatible.next()) {
                     (Some(key), None) => Ok(key),
                     _ => Err(TokenError::UnknownKey(String::new())),
                 }
@@ -171,7 +173,7 @@ impl KeySet {
 }
 
 /// Truncates an untrusted key id for logging.
-fn short(id: &str) -> String {
+fn truncate_key_id(id: &str) -> String {
     const MAX_CHARS: usize = 100;
     id.chars().take(MAX_CHARS).collect()
 }
@@ -188,7 +190,7 @@ impl Key {
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
-        let only = match text("alg") {
+        let required_algorithm = match text("alg") {
             None => None,
             Some(name) => Some(Algorithm::from_name(name)?),
         };
@@ -204,10 +206,14 @@ impl Key {
             _ => return None,
         };
         let id = text("kid").map(str::to_owned);
-        Some(Self { id, only, material })
+        Some(Self {
+            id,
+            required_algorithm,
+            material,
+        })
     }
 
-    fn fits(&self, algorithm: Algorithm) -> bool {
+    fn supports(&self, algorithm: Algorithm) -> bool {
         let is_kind = match self.material {
             Material::Rsa { .. } => algorithm.rsa().is_some(),
             Material::P256(_) => algorithm == Algorithm::Es256,
@@ -215,13 +221,16 @@ impl Key {
             Material::P521(_) => algorithm == Algorithm::Es512,
             Material::Ed25519(_) => algorithm == Algorithm::EdDsa,
         };
-        is_kind && self.only.is_none_or(|only| only == algorithm)
+        is_kind
+            && self
+                .required_algorithm
+                .is_none_or(|required| required == algorithm)
     }
 
     /// Returns whether the signature is valid for this key. ring accepts only RSA keys of 2,048 to
     /// 8,192 bits.
     pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signed: &[u8]) -> bool {
-        let with = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
+        let verify_with = |algorithm: &'static dyn VerificationAlgorithm, key: &[u8]| {
             let key = UnparsedPublicKey::new(algorithm, key);
             key.verify(message, signed).is_ok()
         };
@@ -234,15 +243,15 @@ impl Key {
                 key.verify(parameters, message, signed).is_ok()
             }),
             (Material::P256(point), Algorithm::Es256) => {
-                with(&signature::ECDSA_P256_SHA256_FIXED, point)
+                verify_with(&signature::ECDSA_P256_SHA256_FIXED, point)
             }
             (Material::P384(point), Algorithm::Es384) => {
-                with(&signature::ECDSA_P384_SHA384_FIXED, point)
+                verify_with(&signature::ECDSA_P384_SHA384_FIXED, point)
             }
             (Material::P521(point), Algorithm::Es512) => {
                 verify_p521(point, message, signed).is_ok()
             }
-            (Material::Ed25519(key), Algorithm::EdDsa) => with(&signature::ED25519, key),
+            (Material::Ed25519(key), Algorithm::EdDsa) => verify_with(&signature::ED25519, key),
             _ => false,
         }
     }

@@ -33,7 +33,7 @@ pub struct TokenRules {
     /// The claim with the user name, by default `sub`.
     pub subject_claim: String,
     /// The allowed clock skew between the provider and the broker.
-    pub clock_difference_ms: i64,
+    pub clock_skew_ms: i64,
 }
 
 /// Verifies tokens.
@@ -49,7 +49,7 @@ pub struct VerifiedToken {
     /// The user name.
     pub subject: String,
     /// The remaining lifetime.
-    pub left_ms: u64,
+    pub remaining_ms: u64,
 }
 
 /// The reason why a token was rejected. The message is logged and contains nothing from the token
@@ -82,7 +82,7 @@ pub enum TokenError {
     Expired,
     /// The token is not valid yet.
     #[error("it is not valid yet")]
-    Future,
+    NotYetValid,
 }
 
 /// The token rules are incomplete.
@@ -122,14 +122,14 @@ impl TokenVerifier {
         {
             return Err(TokenError::Issuer);
         }
-        let is_ours = |audience: &String| self.rules.audiences.contains(audience);
-        if !self.rules.audiences.is_empty() && !claims.audiences.iter().any(is_ours) {
+        let is_expected = |audience: &String| self.rules.audiences.contains(audience);
+        if !self.rules.audiences.is_empty() && !claims.audiences.iter().any(is_expected) {
             return Err(TokenError::Audience);
         }
-        let left_ms = claims.left_ms(unix_ms, self.rules.clock_difference_ms)?;
+        let remaining_ms = claims.remaining_ms(unix_ms, self.rules.clock_skew_ms)?;
         Ok(VerifiedToken {
             subject: claims.subject,
-            left_ms,
+            remaining_ms,
         })
     }
 }

@@ -15,7 +15,7 @@ pub struct RefreshIntervals {
     /// The delay after the first failure. It doubles with each further failure.
     pub retry_ms: u64,
     /// The maximum retry delay.
-    pub longest_retry_ms: u64,
+    pub max_retry_ms: u64,
 }
 
 /// The reload schedule of an issuer's keys. Times are monotonic milliseconds.
@@ -23,7 +23,7 @@ pub struct RefreshIntervals {
 pub struct KeyRefresh {
     intervals: RefreshIntervals,
     /// The time of the last successful load.
-    read_ms: Option<u64>,
+    loaded_ms: Option<u64>,
     retry_ms: u64,
     due_ms: u64,
 }
@@ -34,7 +34,7 @@ impl KeyRefresh {
     pub const fn new(now_ms: u64, intervals: RefreshIntervals) -> Self {
         Self {
             intervals,
-            read_ms: None,
+            loaded_ms: None,
             retry_ms: intervals.retry_ms,
             due_ms: now_ms,
         }
@@ -48,15 +48,15 @@ impl KeyRefresh {
 
     /// Records a successful load.
     pub fn succeeded(&mut self, now_ms: u64) {
-        self.read_ms = Some(now_ms);
+        self.loaded_ms = Some(now_ms);
         self.retry_ms = self.intervals.retry_ms;
         self.due_ms = now_ms.saturating_add(self.intervals.refresh_ms.max(1));
     }
 
     /// Records a failed load and backs off.
     pub fn failed(&mut self, now_ms: u64) {
-        let mut pause = self.retry_ms.min(self.intervals.longest_retry_ms).max(1);
-        if self.read_ms.is_none() {
+        let mut pause = self.retry_ms.min(self.intervals.max_retry_ms).max(1);
+        if self.loaded_ms.is_none() {
             pause = pause.min(FIRST_LOAD_RETRY_MS.max(self.intervals.retry_ms));
         }
         self.retry_ms = pause.saturating_mul(2);
@@ -64,8 +64,8 @@ impl KeyRefresh {
     }
 
     /// Moves the next load forward because a token named an unknown key.
-    pub fn key_is_missing(&mut self) {
-        if let Some(read) = self.read_ms {
+    pub fn on_missing_key(&mut self) {
+        if let Some(read) = self.loaded_ms {
             self.due_ms = self.due_ms.min(read.saturating_add(MISSING_KEY_PAUSE_MS));
         }
     }
@@ -78,18 +78,18 @@ mod tests {
     const INTERVALS: RefreshIntervals = RefreshIntervals {
         refresh_ms: 3_600_000,
         retry_ms: 100,
-        longest_retry_ms: 1_000,
+        max_retry_ms: 1_000,
     };
 
     #[test]
     fn failures_back_off_and_success_uses_the_refresh_interval() {
         let mut refresh = KeyRefresh::new(5, INTERVALS);
-        let mut tries = vec![refresh.due_ms()];
+        let mut attempts = vec![refresh.due_ms()];
         for _ in 0..6 {
             refresh.failed(refresh.due_ms());
-            tries.push(refresh.due_ms());
+            attempts.push(refresh.due_ms());
         }
-        assert_eq!(tries, [5, 105, 305, 705, 1_505, 2_505, 3_505]);
+        assert_eq!(attempts, [5, 105, 305, 705, 1_505, 2_505, 3_505]);
         refresh.succeeded(4_000);
         assert_eq!(refresh.due_ms(), 3_604_000);
         refresh.failed(3_604_000);
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn long_pauses_begin_only_after_the_first_load() {
         let intervals = RefreshIntervals {
-            longest_retry_ms: 10_000,
+            max_retry_ms: 10_000,
             ..INTERVALS
         };
         let last_pause = |refresh: &mut KeyRefresh| {
@@ -115,13 +115,13 @@ mod tests {
     #[test]
     fn a_missing_key_is_fetched_at_most_once_a_minute() {
         let mut refresh = KeyRefresh::new(0, INTERVALS);
-        refresh.key_is_missing();
+        refresh.on_missing_key();
         assert_eq!(refresh.due_ms(), 0);
         refresh.succeeded(10);
-        refresh.key_is_missing();
+        refresh.on_missing_key();
         assert_eq!(refresh.due_ms(), 60_010);
         refresh.succeeded(100_000);
-        refresh.key_is_missing();
+        refresh.on_missing_key();
         assert_eq!(refresh.due_ms(), 160_000);
     }
 }

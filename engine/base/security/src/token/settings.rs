@@ -183,12 +183,12 @@ impl<'a> Reader<'_, 'a> {
             issuer: issuer.to_owned(),
             audiences,
             subject_claim: self.text(SUBJECT).unwrap_or("sub").to_owned(),
-            clock_difference_ms: i64::try_from(skew_ms).unwrap_or(i64::MAX),
+            clock_skew_ms: i64::try_from(skew_ms).unwrap_or(i64::MAX),
         };
         let intervals = RefreshIntervals {
             refresh_ms: self.number(REFRESH, 3_600_000),
             retry_ms: self.number(RETRY, 100),
-            longest_retry_ms: self.number(MAX_RETRY_DELAY, 10_000),
+            max_retry_ms: self.number(MAX_RETRY_DELAY, 10_000),
         };
         Some(IssuerSettings {
             keys: keys.ok()?,
@@ -243,8 +243,8 @@ mod tests {
     /// Parses the complete settings with some of them replaced. Errors are reduced to their names.
     fn parse(changes: &[(&str, &str)]) -> Result<Option<IssuerSettings>, Vec<&'static str>> {
         let parsed = IssuerSettings::parse(|name| {
-            let mut all = changes.iter().chain(&COMPLETE);
-            all.find(|it| it.0 == name).map(|it| it.1)
+            let mut settings = changes.iter().chain(&COMPLETE);
+            settings.find(|it| it.0 == name).map(|it| it.1)
         });
         parsed.map_err(|errors| errors.iter().map(|error| error.name).collect())
     }
@@ -285,13 +285,13 @@ mod tests {
 
     #[test]
     fn all_errors_are_reported_at_once() {
-        let wrong = [
+        let invalid = [
             (URL, "ftp://host"),
             (ANY_ISSUER, "yes"),
             (SKEW, "-1"),
             (RETRY, "1s"),
         ];
-        assert_eq!(parse(&wrong), Err(wrong.map(|it| it.0).to_vec()));
+        assert_eq!(parse(&invalid), Err(invalid.map(|it| it.0).to_vec()));
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Broker {
     }
 
     /// Advances the broker's clock. Returns after all work that became due has run.
-    fn pass_time(&self, millis: u64) {
+    fn advance_time(&self, millis: u64) {
         let body = format!("{{\"advance_ms\": {millis}}}");
         let mut http = TcpStream::connect(self.address("http")).unwrap();
         let (host, length) = (self.address("http"), body.len());
@@ -65,8 +65,8 @@ impl Drop for Broker {
 #[tokio::test]
 async fn orders_are_kept_for_a_week() {
     let broker = Broker::start(&["--topic", "orders"]);
-    let known = tempfile::tempdir().unwrap();
-    let trust = Trust::FirstUse(known.path().join("known_brokers"));
+    let trust_dir = tempfile::tempdir().unwrap();
+    let trust = Trust::FirstUse(trust_dir.path().join("known_brokers"));
     let options = ConnectOptions::trusting(trust);
     let client = Client::connect_to(broker.address("quic"), options)
         .await
@@ -93,7 +93,7 @@ async fn orders_are_kept_for_a_week() {
         );
     }
 
-    broker.pass_time(WEEK_MS + 1);
+    broker.advance_time(WEEK_MS + 1);
     let mut consumer = client
         .consumer(ConsumerOptions::new("orders"))
         .await

@@ -28,11 +28,11 @@ fn names(prefix: &str) -> Vec<String> {
 }
 
 fn pipeline(kafka: &mut Kafka, api: ApiKey, version: i16, requests: Vec<Request>) {
-    for some in requests.chunks(60) {
-        for request in some {
+    for chunk in requests.chunks(60) {
+        for request in chunk {
             kafka.send(version, request.clone());
         }
-        for _ in some {
+        for _ in chunk {
             kafka.receive(api, version);
         }
     }
@@ -116,11 +116,11 @@ fn get(rig: &Rig, path: &str) -> String {
     text
 }
 
-fn pausing<T>(rig: &Rig, what: &str, send: impl FnOnce() -> T) -> T {
+fn assert_yields<T>(rig: &Rig, label: &str, send: impl FnOnce() -> T) -> T {
     let before = rig.broker().count(Counter::ListingPauses);
     let response = send();
     let pauses = rig.broker().count(Counter::ListingPauses) - before;
-    assert!(pauses >= (ITEMS / MAX_ITEMS) as u64, "{what}: {pauses}");
+    assert!(pauses >= (ITEMS / MAX_ITEMS) as u64, "{label}: {pauses}");
     response
 }
 
@@ -129,7 +129,7 @@ fn large_requests_yield_and_get_complete_responses() {
     let (rig, mut kafka) = filled();
     for (version, request) in large_requests() {
         let name = request.api().name();
-        let entries = match pausing(&rig, name, || kafka.call(version, request)) {
+        let entries = match assert_yields(&rig, name, || kafka.call(version, request)) {
             Response::ListGroups(it) => it.groups.len(),
             Response::DescribeGroups(it) => it.groups.len(),
             Response::ListTransactions(it) => it.transaction_states.len(),
@@ -143,7 +143,7 @@ fn large_requests_yield_and_get_complete_responses() {
         assert_eq!(entries, ITEMS, "{name}");
     }
     for path in ["/metrics", "/api/v1/cluster", "/api/v1/groups"] {
-        pausing(&rig, path, || get(&rig, path));
+        assert_yields(&rig, path, || get(&rig, path));
     }
     let page = get(&rig, "/api/v1/groups?limit=1");
     assert!(page.contains(&format!("\"total\":{ITEMS}")), "{page}");

@@ -59,7 +59,7 @@ impl Browser {
         }
     }
 
-    pub(super) fn of(site: &Site, user: &str, method: Method) -> Self {
+    pub(super) fn for_user(site: &Site, user: &str, method: Method) -> Self {
         let browser = Self::anonymous(site);
         match method {
             Method::Basic => browser.with_password(user, &password_of(user)),

@@ -46,7 +46,7 @@ async fn a_required_certificate_must_come_from_the_ca() {
         config.http_tls_client_auth = ClientAuth::Required;
     })
     .await;
-    let admin = Browser::of(&site, "admin", Method::Certificate);
+    let admin = Browser::for_user(&site, "admin", Method::Certificate);
     assert!(
         admin
             .get("/api/v1/session")
@@ -57,7 +57,7 @@ async fn a_required_certificate_must_come_from_the_ca() {
         tls: Some(site.keys.client(Some("admin"), &Keys::new())),
         ..admin.clone()
     };
-    for rejected in [foreign, Browser::of(&site, "admin", Method::Basic)] {
+    for rejected in [foreign, Browser::for_user(&site, "admin", Method::Basic)] {
         assert!(rejected.send("GET /metrics", "").is_err());
     }
     // A wrong header does not fall back to the certificate.
@@ -71,7 +71,7 @@ async fn a_required_certificate_must_come_from_the_ca() {
 async fn all_passwords_share_one_limit_of_failures() {
     let site = start().await;
     let others = [Method::Session, Method::Token, Method::Certificate];
-    let others = others.map(|method| Browser::of(&site, "admin", method));
+    let others = others.map(|method| Browser::for_user(&site, "admin", method));
     let anonymous = Browser::anonymous(&site);
     let attempt = |number: usize, password: &str| match number % 3 {
         0 => anonymous.log_in("admin", password).status,
@@ -112,9 +112,9 @@ async fn the_session_and_tail_of_a_jaas_user_end_with_its_password() {
     })
     .await;
     // The header keeps the client from being exempt as a local one.
-    let session = Browser::of(&site, "app", Method::Session).with("via", "1.1 proxy");
-    let tail =
-        Browser::of(&site, "app", Method::Basic).get(&format!("/api/v1/topics/{TOPIC}/follow"));
+    let session = Browser::for_user(&site, "app", Method::Session).with("via", "1.1 proxy");
+    let tail = Browser::for_user(&site, "app", Method::Basic)
+        .get(&format!("/api/v1/topics/{TOPIC}/follow"));
     assert_eq!((tail.status, session.get("/metrics").status), (200, 200));
     let mut config = site.config.clone();
     config

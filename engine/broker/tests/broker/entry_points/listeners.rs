@@ -12,10 +12,10 @@ use millrace_model::ErrorCode;
 use millrace_net::tls::{ClientAuth, TrustSource};
 use millrace_security::sasl::Mechanism;
 use millrace_testkit::client::{
-    FETCH, PRODUCE, batch, fetch_request, fetched, only, produce_request, records,
+    FETCH, PRODUCE, batch, fetch_request, fetched, produce_request, records, single_result,
 };
 
-use super::site::{Connection, MAY_READ, MUST_NOT_READ, Site, TOPIC, VALUE, connect};
+use super::site::{Connection, DENY_READ, MAY_READ, Site, TOPIC, VALUE, connect};
 use crate::logins::{connect_as, password_of};
 
 /// How a client of a listener proves who it is.
@@ -49,17 +49,17 @@ fn listener_cases() -> Vec<ListenerCase> {
     use ClientAuth::{Requested, Required};
     use Identity::{Anonymous, Certificate, Password};
     use ListenerProtocol::{Adaptive, Plaintext, SaslPlaintext, SaslSsl, Ssl};
-    let none = ClientAuth::None;
+    let no_client_auth = ClientAuth::None;
     let cases = [
-        (Adaptive, none, false, Password),
-        (Adaptive, none, true, Password),
+        (Adaptive, no_client_auth, false, Password),
+        (Adaptive, no_client_auth, true, Password),
         (Adaptive, Required, true, Certificate),
-        (Plaintext, none, false, Anonymous),
-        (Ssl, none, true, Anonymous),
+        (Plaintext, no_client_auth, false, Anonymous),
+        (Ssl, no_client_auth, true, Anonymous),
         (Ssl, Requested, true, Certificate),
         (Ssl, Required, true, Certificate),
-        (SaslPlaintext, none, false, Password),
-        (SaslSsl, none, true, Password),
+        (SaslPlaintext, no_client_auth, false, Password),
+        (SaslSsl, no_client_auth, true, Password),
     ];
     let case = |(protocol, client_auth, uses_tls, identity)| ListenerCase {
         protocol,
@@ -103,7 +103,7 @@ impl ListenerCase {
     }
 
     /// Connects with the door's credentials.
-    fn enter(self, site: &Site) -> KafkaClient {
+    fn connect_authenticated(self, site: &Site) -> KafkaClient {
         let user = (self.identity == Identity::Certificate).then_some("alice");
         let mut client = KafkaClient::connect(site, self.uses_tls, user);
         if self.identity == Identity::Password {
@@ -166,7 +166,7 @@ impl KafkaClient {
 
     fn read(&mut self) -> Outcome {
         let response = self.call(FETCH, fetch_request(TOPIC, [(0, 0)]));
-        Outcome::of(response.map(|response| {
+        Outcome::from_code(response.map(|response| {
             let partition = fetched(response).responses.remove(0).partitions.remove(0);
             let has_value = records(&partition).iter().any(|(_, value)| value == VALUE);
             assert_eq!(has_value, partition.error_code == 0);
@@ -176,12 +176,15 @@ impl KafkaClient {
 
     fn write(&mut self) -> Outcome {
         let request = produce_request(-1, TOPIC, [(0, Some(batch(&["x"])))]);
-        Outcome::of(self.call(PRODUCE, request).map(|it| only(it).error_code))
+        Outcome::from_code(
+            self.call(PRODUCE, request)
+                .map(|it| single_result(it).error_code),
+        )
     }
 }
 
 impl Outcome {
-    fn of(code: io::Result<i16>) -> Self {
+    fn from_code(code: io::Result<i16>) -> Self {
         match code.map(ErrorCode::from_i16) {
             Ok(ErrorCode::None) => Self::Served,
             Ok(ErrorCode::TopicAuthorizationFailed) => Self::Denied,
@@ -211,11 +214,11 @@ async fn every_kafka_listener_serves_only_callers_with_permissions() {
             assert!(!guesser.log_in("wrong").unwrap(), "{case:?}");
             assert_eq!(guesser.read(), Outcome::Disconnected, "{case:?}");
         }
-        let mut client = case.enter(&site);
+        let mut client = case.connect_authenticated(&site);
         for (rules, expected) in [
             (&[][..], Outcome::Denied),
             (&[MAY_READ], Outcome::Served),
-            (&[MAY_READ, MUST_NOT_READ], Outcome::Denied),
+            (&[MAY_READ, DENY_READ], Outcome::Denied),
             (&[MAY_READ], Outcome::Served),
         ] {
             site.set_acls(case.principal(), rules).await;
@@ -269,7 +272,7 @@ async fn a_native_stream_ends_with_its_permission() {
         assert!(!crate::rig::drain(&mut consumer).await.is_empty());
         match deletes_user {
             true => site.admin.delete_user("alice").await.unwrap(),
-            false => site.set_acls("alice", &[MAY_READ, MUST_NOT_READ]).await,
+            false => site.set_acls("alice", &[MAY_READ, DENY_READ]).await,
         }
         site.produce(TOPIC, "too late").await;
         assert!(

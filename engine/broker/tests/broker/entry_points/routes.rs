@@ -47,10 +47,10 @@ const SECRET: &str = "jaas-secret";
 
 /// Returns all routes, except the changes of `millrace dev`, whose method other brokers reject.
 fn all_routes() -> Vec<String> {
-    let mut all = routes();
-    assert!(all.iter().any(|route| route == "GET /metrics") && all.len() > 40);
-    all.retain(|route| !route.starts_with("POST /dev/"));
-    all
+    let mut all_routes = routes();
+    assert!(all_routes.iter().any(|route| route == "GET /metrics") && all_routes.len() > 40);
+    all_routes.retain(|route| !route.starts_with("POST /dev/"));
+    all_routes
 }
 
 fn is_public(route: &str) -> bool {
@@ -94,8 +94,8 @@ fn request(browser: &Browser, route: &str, topic_id: &str, flags: &str) -> (u16,
         assert!(response.header("www-authenticate").is_some(), "{route}");
     }
     // A tail does not end by itself.
-    let is_endless = status == 200 && route.ends_with("/follow");
-    let text = if is_endless {
+    let is_streaming = status == 200 && route.ends_with("/follow");
+    let text = if is_streaming {
         String::new()
     } else {
         response.text()
@@ -158,7 +158,8 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
                 .await;
             for route in all_routes() {
                 // One of the routes ends the session, so each request has its own.
-                let (status, text) = request(&Browser::of(&site, "alice", method), &route, &id, "");
+                let (status, text) =
+                    request(&Browser::for_user(&site, "alice", method), &route, &id, "");
                 assert_no_leak(&route, &text);
                 let route = route.as_str();
                 let is_served =
@@ -176,7 +177,7 @@ async fn every_route_applies_the_acls_to_every_way_to_log_in() {
         }
         // The same requests succeed with permissions, so the rejections had no other cause.
         for route in all_routes() {
-            let admin = Browser::of(&site, "admin", method);
+            let admin = Browser::for_user(&site, "admin", method);
             let (status, text) = request(&admin, &route, &id, "&plan");
             let expected = match route.as_str() {
                 "POST /api/v1/session" => 400,
@@ -302,7 +303,7 @@ async fn latency_pages_apply_topic_acls() {
         .exchange_access_rules(Vec::new(), rules.into())
         .await
         .unwrap();
-    let alice = Browser::of(&site, "alice", Method::Basic);
+    let alice = Browser::for_user(&site, "alice", Method::Basic);
     for page in ["/hist", "/history"] {
         let status = |topic| alice.get(&format!("{page}?topic={topic}")).status;
         assert_eq!([TOPIC, HIDDEN_TOPIC].map(status), [200, 404], "{page}");

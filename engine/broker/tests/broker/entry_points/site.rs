@@ -210,12 +210,12 @@ impl Site {
             permission: permission.number(),
         };
         let rules = rules.iter().map(rule).collect();
-        let all = RuleFilter {
+        let filter = RuleFilter {
             principal: Some(principal),
             ..RuleFilter::default()
         };
         self.admin
-            .exchange_access_rules(vec![all], rules)
+            .exchange_access_rules(vec![filter], rules)
             .await
             .unwrap();
     }
@@ -225,7 +225,7 @@ impl Site {
 pub(super) const MAY_READ: (Permission, Operation) = (Permission::Allow, Operation::Read);
 
 /// The ACL that denies reading.
-pub(super) const MUST_NOT_READ: (Permission, Operation) = (Permission::Deny, Operation::Read);
+pub(super) const DENY_READ: (Permission, Operation) = (Permission::Deny, Operation::Read);
 
 pub(super) fn connect(address: SocketAddr, tls: Option<&Arc<ClientConfig>>) -> Box<dyn Connection> {
     let stream = TcpStream::connect(address).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millrace_client::ProducerRecord;
 
 use super::browser::{Browser, Method, Response};
-use super::site::{MAY_READ, MUST_NOT_READ, Site, TOPIC};
+use super::site::{DENY_READ, MAY_READ, Site, TOPIC};
 use crate::logins::stored;
 use crate::rig::producer;
 
@@ -44,13 +44,13 @@ impl Streams {
             download: browser.get(&value),
             range: browser.with("range", "bytes=1-").get(&value),
         };
-        let all = [
+        let responses = [
             &streams.follow,
             &streams.search,
             &streams.download,
             &streams.range,
         ];
-        assert_eq!(all.map(|it| it.status), [200, 200, 200, 206]);
+        assert_eq!(responses.map(|it| it.status), [200, 200, 200, 206]);
         streams
     }
 
@@ -127,11 +127,11 @@ async fn every_stream_ends_with_its_permission() {
             Revocation::TokenExpired => {
                 Browser::anonymous(&site).with_token(&site.keys.token(&case, 6))
             }
-            _ => Browser::of(&site, &case, method),
+            _ => Browser::for_user(&site, &case, method),
         };
         let streams = Streams::open(&browser);
         match revocation {
-            Revocation::DenyRule => site.set_acls(&principal, &[MAY_READ, MUST_NOT_READ]).await,
+            Revocation::DenyRule => site.set_acls(&principal, &[MAY_READ, DENY_READ]).await,
             Revocation::RuleRemoved => site.set_acls(&principal, &[]).await,
             Revocation::PasswordChanged => site
                 .admin
@@ -158,13 +158,13 @@ async fn every_stream_ends_with_its_permission() {
 async fn every_stream_outlasts_a_change_that_keeps_its_permission() {
     let site = start().await;
     site.set_acls("alice", &[MAY_READ]).await;
-    let mut streams = Streams::open(&Browser::of(&site, "alice", Method::Session));
+    let mut streams = Streams::open(&Browser::for_user(&site, "alice", Method::Session));
     streams.follow.skip_to("event: progress");
     site.admin
         .create_user("bob", stored("bob"), false)
         .await
         .unwrap();
-    site.set_acls("bob", &[MUST_NOT_READ]).await;
+    site.set_acls("bob", &[DENY_READ]).await;
     site.produce(TOPIC, "in time").await;
     streams.follow.skip_to("in time");
     assert_eq!(streams.search.text().matches("event: hit").count(), HITS);

@@ -11,7 +11,7 @@ use millrace_engine::config::{KafkaListener, ListenerProtocol};
 use millrace_engine::{Broker, StartError};
 use millrace_kafka::MetadataRequest;
 use millrace_net::tls::{ClientAuth, KeySource};
-use millrace_testkit::certificates::{CertificateAuthority, Files, Until};
+use millrace_testkit::certificates::{CertificateAuthority, Expiry, Files};
 use millrace_testkit::poll::eventually;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -64,16 +64,16 @@ fn each_listener_has_its_own_protocol_and_certificate() {
         CertificateAuthority::new("one"),
         CertificateAuthority::new("two"),
     ];
-    let [one, two] = [0, 1].map(|at| authorities[at].issue(&[], Until::Later));
+    let [one, two] = [0, 1].map(|at| authorities[at].issue(&[], Expiry::Future));
     let rig = start(vec![
         listener("PLAIN", ListenerProtocol::Plaintext),
         listener("OWN", ListenerProtocol::Ssl),
         ssl("ONE", &one.certificate, &one.key),
         ssl("TWO", &two.certificate, &two.key),
     ]);
-    let own = rig.data_dir().join("tls/cert.pem");
+    let broker_certificate = rig.data_dir().join("tls/cert.pem");
     let trusted = [
-        ("OWN", &own),
+        ("OWN", &broker_certificate),
         ("ONE", &one.authority),
         ("TWO", &two.authority),
     ];
@@ -99,18 +99,18 @@ fn a_required_client_certificate_makes_tls_mandatory_on_the_default_port() {
         config.adaptive_listener.tls.client_auth = ClientAuth::Required;
     });
     assert!(!is_served(&mut connect(&rig, "KAFKA")));
-    let own = rig.data_dir().join("tls/cert.pem");
-    assert!(!is_served_by_tls(&rig, "KAFKA", &own));
+    let broker_certificate = rig.data_dir().join("tls/cert.pem");
+    assert!(!is_served_by_tls(&rig, "KAFKA", &broker_certificate));
 }
 
 #[test]
 fn an_unusable_key_prevents_the_start() {
     let ca = CertificateAuthority::new("one");
-    let [one, other] = [(); 2].map(|()| ca.issue(&[], Until::Later));
+    let [first, other] = [(); 2].map(|()| ca.issue(&[], Expiry::Future));
     let mut rig = Rig::start();
     rig.shut_down();
     let mut config = rig.config().clone();
-    config.named_listeners = vec![ssl("OUTSIDE", &one.certificate, &other.key)];
+    config.named_listeners = vec![ssl("OUTSIDE", &first.certificate, &other.key)];
     let error = Broker::start(config).unwrap_err();
     assert!(
         matches!(&error, StartError::PortTls { port, .. } if port == "listener OUTSIDE"),
@@ -133,18 +133,19 @@ fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
         CertificateAuthority::new("old"),
         CertificateAuthority::new("new"),
     );
-    mount(&old.issue(&[], Until::Later));
+    mount(&old.issue(&[], Expiry::Future));
     let rig = start(vec![ssl("OUTSIDE", &at("tls.crt"), &at("tls.key"))]);
-    let is_trusted = |by: &CertificateAuthority| is_served_by_tls(&rig, "OUTSIDE", &by.file());
+    let is_trusted =
+        |authority: &CertificateAuthority| is_served_by_tls(&rig, "OUTSIDE", &authority.file());
     assert!(is_trusted(&old) && !is_trusted(&new));
 
-    mount(&new.issue(&[], Until::LongAgo));
+    mount(&new.issue(&[], Expiry::Past));
     eventually("a report", || problems(&rig).contains("has expired"));
     assert!(is_trusted(&old));
 
-    let renewed = new.issue(&[], Until::Later);
-    let whole = fs::read(&renewed.certificate).unwrap();
-    fs::write(&renewed.certificate, &whole[..whole.len() / 2]).unwrap();
+    let renewed = new.issue(&[], Expiry::Future);
+    let full_pem = fs::read(&renewed.certificate).unwrap();
+    fs::write(&renewed.certificate, &full_pem[..full_pem.len() / 2]).unwrap();
     mount(&renewed);
     eventually("another report", || {
         let found_problems = problems(&rig);
@@ -152,7 +153,7 @@ fn a_secret_is_renewed_without_a_signal_unless_it_is_unusable() {
     });
     assert!(is_trusted(&old));
 
-    fs::write(&renewed.certificate, whole).unwrap();
+    fs::write(&renewed.certificate, full_pem).unwrap();
     eventually("no report", || !problems(&rig).contains("listener OUTSIDE"));
     eventually("the new certificate", || is_trusted(&new));
 }
@@ -163,7 +164,10 @@ fn the_brokers_own_certificate_is_renewed_without_a_signal() {
         CertificateAuthority::new("old"),
         CertificateAuthority::new("new"),
     );
-    let (files, renewed) = (old.issue(&[], Until::Later), new.issue(&[], Until::Later));
+    let (files, renewed) = (
+        old.issue(&[], Expiry::Future),
+        new.issue(&[], Expiry::Future),
+    );
     let rig = Rig::start_with(|config| {
         config.tls_certificate.0 = Some(files.certificate.clone());
         config.tls_key.0 = Some(files.key.clone());

@@ -24,7 +24,7 @@ fn address(name: &str, broker: i32) -> Address {
     (format!("{}-{broker}", name.to_lowercase()), 9000 + broker)
 }
 
-fn named(name: &str, broker: i32) -> KafkaListener {
+fn named_listener(name: &str, broker: i32) -> KafkaListener {
     let (host, port) = address(name, broker);
     advertised(name, &host, port.try_into().unwrap())
 }
@@ -39,15 +39,15 @@ fn voters(count: u32) -> Vec<Voter> {
     (1..=count).map(voter).collect()
 }
 
-fn make_member(config: &mut Config, voters: &[Voter], own: &Voter) {
-    config.node_id = own.broker.0;
-    config.quic.set_port(own.port);
+fn make_member(config: &mut Config, voters: &[Voter], voter: &Voter) {
+    config.node_id = voter.broker.0;
+    config.quic.set_port(voter.port);
     config.cluster_id = Some(ClusterId([0xc1; 16]));
     config.controller_quorum_voters = Voters(voters.to_vec());
     config.derives_peer_keys = true;
     config.broker_session_timeout.0 *= 20;
     config.replica_selector = ReplicaSelector::Rack;
-    config.broker_rack = Rack(Some(format!("rack-{}", own.broker)));
+    config.broker_rack = Rack(Some(format!("rack-{}", voter.broker)));
 }
 
 /// Starts a broker for each list of listeners, and waits until all know each other.
@@ -59,9 +59,9 @@ fn start<const N: usize>(listeners: [Vec<KafkaListener>; N]) -> Vec<Rig> {
 
 fn start_configured(count: usize, change: impl Fn(usize, &mut Config)) -> Vec<Rig> {
     let voters = voters(count.try_into().unwrap());
-    let start = |(at, own)| {
+    let start = |(at, voter)| {
         Rig::start_with(|config| {
-            make_member(config, &voters, own);
+            make_member(config, &voters, voter);
             change(at, config);
         })
     };
@@ -104,8 +104,17 @@ fn create_topic(rigs: &[Rig]) {
 
 #[test]
 fn responses_name_the_addresses_of_the_requests_listener() {
-    let both = |broker| vec![named("INSIDE", broker), named("OUTSIDE", broker)];
-    let rigs = start([both(1), both(2), vec![named("INSIDE", 3)]]);
+    let listeners = |broker| {
+        vec![
+            named_listener("INSIDE", broker),
+            named_listener("OUTSIDE", broker),
+        ]
+    };
+    let rigs = start([
+        listeners(1),
+        listeners(2),
+        vec![named_listener("INSIDE", 3)],
+    ]);
     create_topic(&rigs);
     for (name, last) in [("INSIDE", 3), ("OUTSIDE", 2)] {
         let expected: Vec<_> = (1..=last).map(|broker| address(name, broker)).collect();
@@ -157,18 +166,18 @@ fn check_partitions(kafka: &mut Kafka, last: i32) {
         (5, ErrorCode::LeaderNotAvailable),
         (6, ErrorCode::ListenerNotFound),
     ] {
-        let all = MetadataRequest {
+        let all_topics = MetadataRequest {
             topics: None,
             ..Default::default()
         };
-        let topics = metadata(kafka.call(version, all)).topics;
+        let topics = metadata(kafka.call(version, all_topics)).topics;
         let topic = topics.iter().find(|it| it.name.as_deref() == Some("t"));
         let [first, _, it, _] = &topic.unwrap().partitions[..] else {
             panic!("{topic:?}");
         };
         assert_eq!((first.error_code, first.leader_id), (0, 1));
-        let found = (it.error_code, it.leader_id, it.offline_replicas.clone());
-        assert_eq!(found, expected(error));
+        let actual = (it.error_code, it.leader_id, it.offline_replicas.clone());
+        assert_eq!(actual, expected(error));
     }
     let name = "t".to_owned();
     let request = DescribeTopicPartitionsRequest {
@@ -180,8 +189,8 @@ fn check_partitions(kafka: &mut Kafka, last: i32) {
         panic!("another response");
     };
     let it = &described.topics[0].partitions[2];
-    let found = (it.error_code, it.leader_id, it.offline_replicas.clone());
-    assert_eq!(found, expected(ErrorCode::ListenerNotFound));
+    let actual = (it.error_code, it.leader_id, it.offline_replicas.clone());
+    assert_eq!(actual, expected(ErrorCode::ListenerNotFound));
 }
 
 /// Sends requests for the other brokers' partitions to broker 1, which has no replica of them.
@@ -242,7 +251,10 @@ fn check_read_replicas(leader: &Rig) {
 #[test]
 fn brokers_with_and_without_named_listeners_form_a_cluster() {
     // The second name is also that of the default port's endpoint.
-    let rigs = start([vec![named("INSIDE", 1), named("KAFKA", 1)], Vec::new()]);
+    let rigs = start([
+        vec![named_listener("INSIDE", 1), named_listener("KAFKA", 1)],
+        Vec::new(),
+    ]);
     let default = rigs[1].broker().kafka().unwrap();
     let second = ("127.0.0.1".to_owned(), i32::from(default.port()));
     for name in ["INSIDE", "KAFKA"] {
@@ -260,7 +272,9 @@ fn more_listeners_than_the_metadata_holds_prevent_the_start() {
     let (mut config, voters) = (rig.config().clone(), voters(1));
     config.data_dir.set_file_name("member");
     make_member(&mut config, &voters, &voters[0]);
-    config.named_listeners = (0..15).map(|at| named(&format!("L{at}"), 1)).collect();
+    config.named_listeners = (0..15)
+        .map(|at| named_listener(&format!("L{at}"), 1))
+        .collect();
     let error = Broker::start(config.clone()).unwrap_err();
     assert!(matches!(error, StartError::Registration(_)), "{error}");
     config.named_listeners.pop();

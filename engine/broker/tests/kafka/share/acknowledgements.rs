@@ -92,7 +92,8 @@ fn a_renewal_needs_the_flag_and_the_group_setting() {
 fn unknown_and_reset_state_is_rejected() {
     let rig = start(1, 1);
     let accept: &[Batch<'_>] = &[(0, 0, &[ACCEPT])];
-    let mut non_member = ShareConsumer::on(connect(&rig), "uninitialized", "a", "t", &[0]);
+    let mut non_member =
+        ShareConsumer::with_connection(connect(&rig), "uninitialized", "a", "t", &[0]);
     assert_eq!(
         partitions(&non_member.fetch())[0].error_code,
         ErrorCode::UnknownServerError as i16

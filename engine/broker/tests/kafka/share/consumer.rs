@@ -30,10 +30,10 @@ pub(crate) struct ShareConsumer {
 impl ShareConsumer {
     /// Connects as a member of the group `g` that reads the topic `t`. The first fetch opens the session.
     pub(crate) fn new(rig: &Rig, member: &str, partitions: &[i32]) -> Self {
-        Self::on(connect(rig), "g", member, "t", partitions)
+        Self::with_connection(connect(rig), "g", member, "t", partitions)
     }
 
-    pub(crate) fn on(
+    pub(crate) fn with_connection(
         mut kafka: Kafka,
         group: &str,
         member: &str,

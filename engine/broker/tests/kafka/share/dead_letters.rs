@@ -7,12 +7,12 @@ use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{UNCOMMITTED, end_for};
 
 use super::consumer::*;
-use crate::client::{PRODUCE, keyed, only, produce_request};
+use crate::client::{PRODUCE, keyed, produce_request, single_result};
 use crate::listeners::cluster::start_three;
 use crate::logins::connect;
 use crate::rig::{Rig, consume_all, texts};
 
-const ACCEPTS_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+const ACCEPTS_DEAD_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 
 /// Creates the topic `t` with `settings`, and gives the group `g` a dead-letter topic.
 async fn start_queue(settings: &[(&str, &str)]) -> (Rig, Client) {
@@ -20,7 +20,7 @@ async fn start_queue(settings: &[(&str, &str)]) -> (Rig, Client) {
     let client = rig.client().await;
     client.create_topic("t", Some(1), settings).await.unwrap();
     client
-        .create_topic("dlq.t", Some(1), &[ACCEPTS_LETTERS])
+        .create_topic("dlq.t", Some(1), &[ACCEPTS_DEAD_LETTERS])
         .await
         .unwrap();
     configure(&client, "topic.name", "dlq.t").await;
@@ -63,7 +63,7 @@ async fn dead_letters_and_redriven_records_respect_the_record_limit() {
     assert_eq!(client.redrive("g", false).await.unwrap().sent, 5);
     reset(std::slice::from_ref(&rig), "other", "dlq.t", 1);
     for (group, topic) in [("g", "t"), ("other", "dlq.t")] {
-        let mut consumer = ShareConsumer::on(connect(&rig), group, "a", topic, &[0]);
+        let mut consumer = ShareConsumer::with_connection(connect(&rig), group, "a", topic, &[0]);
         consumer.next.share_acquire_mode = 0;
         assert_eq!(consumer.take(2).len(), 2, "{topic}");
     }
@@ -100,7 +100,7 @@ async fn a_redrive_does_not_confuse_the_records_of_a_recreated_topic() {
 async fn a_large_dead_letter_on_another_broker_does_not_hide_later_ones() {
     let rigs = start_three(|config| config.offsets_topic_num_partitions = 1.try_into().unwrap());
     let client = rigs[0].client().await;
-    let settings = [ACCEPTS_LETTERS, ("max.message.bytes", "4000000")];
+    let settings = [ACCEPTS_DEAD_LETTERS, ("max.message.bytes", "4000000")];
     client.create_topic("t", Some(1), &[]).await.unwrap();
     client
         .create_topic("dlq.t", Some(2), &settings)
@@ -121,7 +121,8 @@ async fn a_large_dead_letter_on_another_broker_does_not_hide_later_ones() {
         append(&mut builder, "small", &headers);
         let batch = builder.build(&BatchSpec::default()).unwrap();
         let request = produce_request(-1, "dlq.t", [(partition, Some(batch.into()))]);
-        let accepts = |rig| only(connect(rig).call(PRODUCE, request.clone())).error_code == 0;
+        let accepts =
+            |rig| single_result(connect(rig).call(PRODUCE, request.clone())).error_code == 0;
         eventually("the leader", || rigs.iter().any(accepts));
     }
     let result = client.redrive("g", true).await.unwrap();

@@ -11,7 +11,7 @@ use millrace_testkit::delays;
 use super::consumer::*;
 use crate::client::batch;
 use crate::logins::{connect, connect_as, set_password};
-use crate::quotas::limit;
+use crate::quotas::set_quota;
 use crate::rig::Rig;
 
 #[test]
@@ -89,13 +89,13 @@ fn a_throttled_consumer_acknowledges_but_acquires_nothing() {
     for _ in 0..2 {
         admin.produce("t", 0, batch(&[&"x".repeat(500_000)]));
     }
-    limit(
+    set_quota(
         &mut admin,
         ("client-id", Some("slow")),
         "consumer_byte_rate",
         Some(1_000.0),
     );
-    let mut a = ShareConsumer::on(connect(&rig).called("slow"), "g", "a", "t", &[0]);
+    let mut a = ShareConsumer::with_connection(connect(&rig).called("slow"), "g", "a", "t", &[0]);
     a.take(1);
     a.next.topics = vec![acknowledgements(a.topic, 0, &[(0, 0, &[RELEASE])])];
     let response = a.fetch();
@@ -111,7 +111,7 @@ fn a_permission_that_is_revoked_during_the_wait_withholds_the_records() {
     let rig = start(1, 0);
     assert_eq!(set_password(&mut connect(&rig), "admin"), ErrorCode::None);
     let mut admin = connect_as(&rig, "admin");
-    let mut a = ShareConsumer::on(connect_as(&rig, "admin"), "g", "a", "t", &[0]);
+    let mut a = ShareConsumer::with_connection(connect_as(&rig, "admin"), "g", "a", "t", &[0]);
     a.next.max_wait_ms = 60_000;
     a.send_fetch();
     let denial = AclCreation {

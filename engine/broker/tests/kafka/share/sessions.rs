@@ -40,9 +40,12 @@ fn an_invalid_request_opens_no_session() {
 #[test]
 fn both_apis_and_all_connections_share_one_epoch() {
     let rig = start(1, 2);
-    let [a, again] = &mut ["a"; 2].map(|member| ShareConsumer::new(&rig, member, &[0]));
+    let [a, second_connection] = &mut ["a"; 2].map(|member| ShareConsumer::new(&rig, member, &[0]));
     assert_eq!(a.acknowledge(0, &[]), ErrorCode::InvalidShareSessionEpoch);
-    assert_eq!(fetch_error(again, -1), ErrorCode::ShareSessionNotFound);
+    assert_eq!(
+        fetch_error(second_connection, -1),
+        ErrorCode::ShareSessionNotFound
+    );
     a.take(2);
     // Reopening keeps the locks.
     a.next = opening("g", "a", a.topic, &[0]);
@@ -51,8 +54,11 @@ fn both_apis_and_all_connections_share_one_epoch() {
     for epoch in [1, 3, -2] {
         assert_eq!(fetch_error(a, epoch), ErrorCode::InvalidShareSessionEpoch);
     }
-    again.next.share_session_epoch = 2;
-    assert_eq!(again.acknowledge(0, &[(1, 1, &[ACCEPT])]), ErrorCode::None);
+    second_connection.next.share_session_epoch = 2;
+    assert_eq!(
+        second_connection.acknowledge(0, &[(1, 1, &[ACCEPT])]),
+        ErrorCode::None
+    );
     assert_eq!(fetch_error(a, 3), ErrorCode::None);
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::restore_api::*;
 use super::*;
-use crate::client::{only, produce_request};
+use crate::client::{produce_request, single_result};
 
 fn groups(rig: &Rig) -> group_client::Kafka {
     group_client::Kafka::connect(rig.broker().kafka().unwrap())
@@ -246,7 +246,8 @@ fn an_attached_topic_rejects_writes_and_its_deletion_leaves_the_store_unchanged(
         )
         .unwrap();
         assert_filled(&mut kafka, "copy", 0, 0..40);
-        let produced = only(kafka.call(9, produce_request(-1, "copy", [(0, Some(batch(&["x"])))])));
+        let produced =
+            single_result(kafka.call(9, produce_request(-1, "copy", [(0, Some(batch(&["x"])))])));
         assert_eq!(
             ErrorCode::from_i16(produced.error_code),
             ErrorCode::PolicyViolation

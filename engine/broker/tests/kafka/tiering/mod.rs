@@ -133,13 +133,13 @@ impl Store {
 
 /// Creates a topic with [`TIERED`], which `settings` extend or replace.
 fn create(kafka: &mut Kafka, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
-    let mut all = settings.to_vec();
-    all.extend(
+    let mut merged = settings.to_vec();
+    merged.extend(
         TIERED
             .iter()
-            .filter(|it| settings.iter().all(|own| own.0 != it.0)),
+            .filter(|it| settings.iter().all(|explicit| explicit.0 != it.0)),
     );
-    try_create(kafka, topic, partitions, &all).unwrap();
+    try_create(kafka, topic, partitions, &merged).unwrap();
 }
 
 /// Creates a topic with exactly these settings.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::restore_api::*;
 use super::*;
-use crate::client::{PRODUCE, only, produce_request};
+use crate::client::{PRODUCE, produce_request, single_result};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -64,7 +64,8 @@ fn records_that_reuse_uploaded_offsets_during_an_outage_stay_on_the_disk() {
         let mut kafka = connect(&rig);
         eventually("a rejection", || {
             let request = produce_request(-1, "t", [(0, Some(batch(&["x"])))]);
-            only(kafka.call(PRODUCE, request)).error_code == ErrorCode::KafkaStorageError as i16
+            single_result(kafka.call(PRODUCE, request)).error_code
+                == ErrorCode::KafkaStorageError as i16
         });
         assert!(offset(&mut kafka, "t", 0, EARLIEST_LOCAL) <= 8);
         assert_filled(&mut kafka, "t", 0, 0..60);

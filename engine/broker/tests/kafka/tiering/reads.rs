@@ -5,7 +5,9 @@ use std::net::TcpStream;
 
 use millrace_model::{BatchBuilder, BatchSpec, Header, Timestamp};
 use millrace_testkit::client::base_time;
-use millrace_testkit::queue_worker::{self, ACCEPT, ACCEPTS_LETTERS, DEAD_LETTERS, REJECT, Worker};
+use millrace_testkit::queue_worker::{
+    self, ACCEPT, ACCEPTS_DEAD_LETTERS, DEAD_LETTERS, REJECT, Worker,
+};
 use millrace_testkit::transactional_producer::{Flow, Producer};
 use serde_json::Value;
 
@@ -62,9 +64,9 @@ fn listed(kafka: &mut Kafka, topic: &str, timestamp: i64) -> (i64, i64, i32) {
     ) else {
         panic!("another response");
     };
-    let found = &response.topics[0].partitions[0];
-    assert_eq!(found.error_code, 0);
-    (found.offset, found.timestamp, found.leader_epoch)
+    let result = &response.topics[0].partitions[0];
+    assert_eq!(result.error_code, 0);
+    (result.offset, result.timestamp, result.leader_epoch)
 }
 
 /// Like [`fill`], with a timestamp for each record.
@@ -106,7 +108,7 @@ fn special_offsets_describe_both_tiers() {
     create(kafka, "t", 1, &[]);
     try_create(kafka, "local", 1, &[]).unwrap();
     fill(kafka, "local", 0, 0..4);
-    let all = |kafka: &mut Kafka, topic| {
+    let special_offsets = |kafka: &mut Kafka, topic| {
         [
             EARLIEST,
             EARLIEST_LOCAL,
@@ -115,7 +117,10 @@ fn special_offsets_describe_both_tiers() {
         ]
         .map(|it| listed(kafka, topic, it))
     };
-    assert_eq!(all(kafka, "local").map(|it| it.0), [0, 0, -1, -1]);
+    assert_eq!(
+        special_offsets(kafka, "local").map(|it| it.0),
+        [0, 0, -1, -1]
+    );
     assert_eq!(offset(kafka, "t", 0, LATEST_TIERED), -1);
 
     fill(kafka, "t", 0, 0..100);
@@ -123,14 +128,17 @@ fn special_offsets_describe_both_tiers() {
     wait_evicted(kafka, "t", 0, 80);
     store.begin_outage();
     fill(kafka, "t", 0, 100..104);
-    let (found, epoch) = (all(kafka, "t"), listed(kafka, "t", LATEST).2);
+    let (actual, epoch) = (special_offsets(kafka, "t"), listed(kafka, "t", LATEST).2);
     assert!(
-        matches!(found.map(|it| it.0), [0, 80..=100, 99, 100]),
-        "{found:?}"
+        matches!(actual.map(|it| it.0), [0, 80..=100, 99, 100]),
+        "{actual:?}"
     );
-    assert!(found.iter().all(|it| (it.1, it.2) == (-1, epoch)));
+    assert!(actual.iter().all(|it| (it.1, it.2) == (-1, epoch)));
     queue_worker::delete_records(kafka, 102);
-    assert_eq!(all(kafka, "t").map(|it| it.0), [102, 102, -1, 102]);
+    assert_eq!(
+        special_offsets(kafka, "t").map(|it| it.0),
+        [102, 102, -1, 102]
+    );
 }
 
 #[test]
@@ -179,7 +187,12 @@ fn a_share_group_reads_rejects_and_redrives_remote_records() {
     let rig = store.broker();
     let kafka = &mut connect(&rig);
     create(kafka, "t", 1, &[]);
-    create(kafka, "dlq.t", 1, &[ACCEPTS_LETTERS, ("segment.ms", "100")]);
+    create(
+        kafka,
+        "dlq.t",
+        1,
+        &[ACCEPTS_DEAD_LETTERS, ("segment.ms", "100")],
+    );
     fill(kafka, "t", 0, 0..100);
     wait_evicted(kafka, "t", 0, 80);
     queue_worker::create_group(kafka, "g", &DEAD_LETTERS);
@@ -270,7 +283,7 @@ fn the_console_shows_remote_records_their_timeline_and_their_age() {
 }
 
 #[test]
-fn a_damaged_block_is_reported_with_its_key_and_the_others_are_served() {
+fn a_corrupt_block_is_reported_with_its_key_and_the_others_are_served() {
     let store = Store::new();
     let rig = with_large_objects(&store);
     let kafka = &mut connect(&rig);

@@ -8,10 +8,10 @@ use crate::stored::unpack;
 const ENABLE: (&str, &str) = ("remote.storage.enable", "true");
 
 #[track_caller]
-fn assert_rejected(outcome: Outcome, words: &str) {
+fn assert_rejected(outcome: Outcome, expected_text: &str) {
     let (code, message) = outcome.unwrap_err();
     assert_eq!(code, ErrorCode::InvalidConfig, "{message}");
-    assert!(message.contains(words), "{message}");
+    assert!(message.contains(expected_text), "{message}");
 }
 
 #[test]
@@ -95,8 +95,8 @@ fn disabling_requires_consent_to_delete() {
 
 /// Unpacks the data of a release without tiered storage. Its empty topic `old` has [`TIERED`].
 fn before_tiering(config: &mut Config) {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka/tiering");
-    unpack(&tests.join("before-tiering.tar.zst"), &config.data_dir);
+    let tests_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka/tiering");
+    unpack(&tests_dir.join("before-tiering.tar.zst"), &config.data_dir);
 }
 
 #[test]

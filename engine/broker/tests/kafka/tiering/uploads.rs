@@ -3,7 +3,7 @@
 use millrace_testkit::delays;
 
 use super::*;
-use crate::client::{PRODUCE, only, produce_request};
+use crate::client::{PRODUCE, produce_request, single_result};
 
 #[test]
 fn a_consumer_reads_each_record_once_while_segments_are_evicted() {
@@ -51,7 +51,7 @@ fn a_full_disk_rejects_only_topics_with_a_backlog_until_the_store_returns() {
     let mut end = 0;
     let mut append = |kafka: &mut Kafka| {
         let request = produce_request(-1, "t", [(0, Some(batch(&[&value(end)])))]);
-        let code = ErrorCode::from_i16(only(kafka.call(PRODUCE, request)).error_code);
+        let code = ErrorCode::from_i16(single_result(kafka.call(PRODUCE, request)).error_code);
         end += u64::from(code == ErrorCode::None);
         code
     };
@@ -73,7 +73,7 @@ fn a_full_disk_rejects_only_topics_with_a_backlog_until_the_store_returns() {
 }
 
 #[test]
-fn the_copy_quota_holds_uploads_back_until_it_is_removed() {
+fn the_copy_quota_throttles_uploads_until_it_is_removed() {
     const QUOTA: &str = "remote.log.manager.copy.max.bytes.per.second";
     let store = Store::new();
     let rig = store.broker();

@@ -32,35 +32,38 @@ fn topic_deletion_does_not_block_transaction_completion() {
     let mut kafka = Kafka::connect(rig.broker().kafka().unwrap());
     for flow in Flow::ALL {
         for is_recreated in [false, true] {
-            let name = |what: &str| format!("{what}-{flow:?}-{is_recreated}");
-            let (stays, goes) = (name("stays"), name("goes"));
-            kafka.topic(&stays);
-            kafka.topic(&goes);
+            let name = |prefix: &str| format!("{prefix}-{flow:?}-{is_recreated}");
+            let (retained_topic, deleted_topic) = (name("stays"), name("goes"));
+            kafka.topic(&retained_topic);
+            kafka.topic(&deleted_topic);
             let mut producer = Producer::begin(&mut kafka, &name("id"), flow);
             assert_eq!(
-                producer.produce(&mut kafka, &stays, &["a"]),
+                producer.produce(&mut kafka, &retained_topic, &["a"]),
                 ErrorCode::None
             );
             // Sequence numbers are per partition.
             producer.sequence = 0;
-            assert_eq!(producer.produce(&mut kafka, &goes, &["a"]), ErrorCode::None);
-            delete(&mut kafka, &goes);
+            assert_eq!(
+                producer.produce(&mut kafka, &deleted_topic, &["a"]),
+                ErrorCode::None
+            );
+            delete(&mut kafka, &deleted_topic);
             if is_recreated {
-                kafka.topic(&goes);
+                kafka.topic(&deleted_topic);
             }
             assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
             eventually_within(TIMEOUT, "the last stable offset", || {
-                end_for(&mut kafka, &stays, COMMITTED) == 2
+                end_for(&mut kafka, &retained_topic, COMMITTED) == 2
             });
             if !is_recreated {
-                kafka.topic(&goes);
+                kafka.topic(&deleted_topic);
             }
             // The old topic must not block readers of the new one, although a marker may have
             // arrived.
-            kafka.produce(&goes, 0, batch(&["plain"]));
-            let end = end_for(&mut kafka, &goes, 0);
-            assert_eq!(end_for(&mut kafka, &goes, COMMITTED), end);
-            let next = producer.produce(&mut kafka, &stays, &["b"]);
+            kafka.produce(&deleted_topic, 0, batch(&["plain"]));
+            let end = end_for(&mut kafka, &deleted_topic, 0);
+            assert_eq!(end_for(&mut kafka, &deleted_topic, COMMITTED), end);
+            let next = producer.produce(&mut kafka, &retained_topic, &["b"]);
             assert_eq!(next, ErrorCode::None, "the next transaction begins");
             assert_eq!(producer.end(&mut kafka, false), ErrorCode::None);
         }

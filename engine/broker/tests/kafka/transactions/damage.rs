@@ -7,7 +7,7 @@ use millrace_model::ErrorCode;
 use millrace_testkit::poll::eventually_within;
 
 use super::ends::TIMEOUT;
-use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, seen};
+use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, visible_values};
 use crate::client::Kafka;
 use crate::rig::Rig;
 
@@ -15,15 +15,15 @@ use crate::rig::Rig;
 fn segment(rig: &Rig, id: &str) -> PathBuf {
     let logs = std::fs::read_dir(rig.data_dir().join("logs")).unwrap();
     let mut segments = logs.map(|log| log.unwrap().path().join("00000000000000000000.log"));
-    let mentions = |path: &PathBuf| {
+    let contains_id = |path: &PathBuf| {
         let bytes = std::fs::read(path).unwrap();
         bytes.windows(id.len()).any(|part| part == id.as_bytes())
     };
-    segments.find(mentions).unwrap()
+    segments.find(contains_id).unwrap()
 }
 
 #[test]
-fn a_damaged_record_loses_only_its_content_and_producers_continue() {
+fn a_corrupt_record_loses_only_its_content_and_producers_continue() {
     let mut rig = Rig::start_with(|config| {
         config.transaction_state_log_num_partitions = NonZeroU32::MIN;
     });
@@ -42,8 +42,8 @@ fn a_damaged_record_loses_only_its_content_and_producers_continue() {
     rig.shut_down();
     let path = segment(&rig, id);
     let mut bytes = std::fs::read(&path).unwrap();
-    let mut places = bytes.windows(id.len()).enumerate();
-    let (second, _) = places
+    let mut windows = bytes.windows(id.len()).enumerate();
+    let (second, _) = windows
         .by_ref()
         .filter(|(_, part)| *part == id.as_bytes())
         .nth(1)
@@ -60,5 +60,8 @@ fn a_damaged_record_loses_only_its_content_and_producers_continue() {
         let end = end_for(&mut kafka, "t", UNCOMMITTED);
         (8..=9).contains(&end) && end_for(&mut kafka, "t", COMMITTED) == end
     });
-    assert_eq!(seen(&mut kafka, "t", COMMITTED), ["a", "b", "c", "d"]);
+    assert_eq!(
+        visible_values(&mut kafka, "t", COMMITTED),
+        ["a", "b", "c", "d"]
+    );
 }

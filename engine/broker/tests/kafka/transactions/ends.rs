@@ -27,11 +27,11 @@ fn a_retried_end_txn_gets_the_same_response() {
         assert_eq!(producer.produce(&mut kafka, "t", &["a"]), ErrorCode::None);
         let first = producer.try_end(&mut kafka, true);
         assert_eq!(first.error_code, 0);
-        let mut again = producer.try_end(&mut kafka, true);
-        while again.error_code == ErrorCode::ConcurrentTransactions as i16 {
-            again = producer.try_end(&mut kafka, true);
+        let mut retry = producer.try_end(&mut kafka, true);
+        while retry.error_code == ErrorCode::ConcurrentTransactions as i16 {
+            retry = producer.try_end(&mut kafka, true);
         }
-        assert_eq!(again, first);
+        assert_eq!(retry, first);
     }
 }
 
@@ -80,8 +80,8 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
     assert_eq!(producer.end(&mut kafka, false), ErrorCode::None);
     assert_eq!(producer.produce(&mut kafka, "t", &["b"]), ErrorCode::None);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
-    for illegal in [0, -1, 900_001] {
-        let rejected = Producer::try_begin(&mut kafka, "id", Flow::Tv2, illegal);
+    for invalid_timeout in [0, -1, 900_001] {
+        let rejected = Producer::try_begin(&mut kafka, "id", Flow::Tv2, invalid_timeout);
         assert_eq!(rejected.err(), Some(ErrorCode::InvalidTransactionTimeout));
     }
 }

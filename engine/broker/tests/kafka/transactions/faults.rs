@@ -5,7 +5,7 @@ use millrace_model::ErrorCode;
 use millrace_testkit::poll::eventually_within;
 
 use super::producer::{Flow, Producer, end_for};
-use crate::client::{Kafka, only, produce_request};
+use crate::client::{Kafka, produce_request, single_result};
 use crate::rig::Rig;
 
 #[test]
@@ -25,8 +25,11 @@ fn a_partition_outside_the_transaction_rejects_records() {
     assert_eq!(producer.add(&mut kafka, "t", &[0]), ErrorCode::None);
     let missing = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(producer.add(&mut kafka, "no such topic", &[0]), missing);
-    let own = ErrorCode::InvalidTopicException;
-    assert_eq!(producer.add(&mut kafka, "__transaction_state", &[0]), own);
+    let invalid_topic = ErrorCode::InvalidTopicException;
+    assert_eq!(
+        producer.add(&mut kafka, "__transaction_state", &[0]),
+        invalid_topic
+    );
     assert_eq!(producer.produce(&mut kafka, "t", &["a"]), ErrorCode::None);
     assert_eq!(end_for(&mut kafka, "t", 0), 1);
 }
@@ -38,14 +41,14 @@ fn a_request_names_the_transaction_of_its_batches() {
     kafka.topic("t");
     let mut producer = Producer::begin(&mut kafka, "id", Flow::Tv2);
     let batch = producer.batch(&["a"]);
-    let unnamed = produce_request(-1, "t", [(0, Some(batch.clone()))]);
-    let rejected = only(kafka.call(12, unnamed));
+    let without_id = produce_request(-1, "t", [(0, Some(batch.clone()))]);
+    let rejected = single_result(kafka.call(12, without_id));
     let code = ErrorCode::TransactionalIdAuthorizationFailed as i16;
     assert_eq!(rejected.error_code, code);
     // A batch stays non-transactional even if the request has a transactional id.
     let mut plain = produce_request(-1, "t", [(0, Some(crate::client::batch(&["plain"])))]);
     plain.transactional_id = Some("id".to_owned());
-    assert_eq!(only(kafka.call(12, plain)).error_code, 0);
+    assert_eq!(single_result(kafka.call(12, plain)).error_code, 0);
     assert_eq!(end_for(&mut kafka, "t", 1), 1);
     assert_eq!(producer.send(&mut kafka, 12, "t", batch), ErrorCode::None);
 }
@@ -69,7 +72,7 @@ fn pipelined_transactional_batches_keep_their_order() {
         for sent in sent {
             let (received, response) = kafka.receive(ApiKey::Produce, 12);
             assert_eq!(received, sent);
-            let stored = only(response);
+            let stored = single_result(response);
             assert_eq!(stored.error_code, 0, "round {round}: {stored:?}");
             offsets.push(stored.base_offset);
         }

@@ -83,8 +83,8 @@ async fn a_transaction_that_is_dropped_is_aborted() {
     producer.begin().await.unwrap().commit().await.unwrap();
     producer.begin().await.unwrap().abort().await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
-    let kept = transaction.send("t", ProducerRecord::new("kept")).await;
-    kept.unwrap();
+    let committed_send = transaction.send("t", ProducerRecord::new("kept")).await;
+    committed_send.unwrap();
     transaction.commit().await.unwrap();
     assert_eq!(committed(&client, "t", 1).await, ["kept"]);
 }
@@ -92,7 +92,7 @@ async fn a_transaction_that_is_dropped_is_aborted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_uncommitted_sees_open_and_aborted_transactions() {
     let (_rig, client) = start(&[("t", 1)]).await;
-    let eager = client.with_isolation_level(IsolationLevel::ReadUncommitted);
+    let read_uncommitted = client.with_isolation_level(IsolationLevel::ReadUncommitted);
     let mut producer = producer(&client, "id").await;
     let mut transaction = producer.begin().await.unwrap();
     let sent = transaction.send("t", ProducerRecord::new("aborted")).await;
@@ -101,27 +101,30 @@ async fn read_uncommitted_sees_open_and_aborted_transactions() {
     let mut transaction = producer.begin().await.unwrap();
     let sent = transaction.send("t", ProducerRecord::new("open")).await;
     sent.unwrap().await.unwrap();
-    assert_eq!(texts(&consume_all(&eager, "t").await), ["aborted", "open"]);
+    assert_eq!(
+        texts(&consume_all(&read_uncommitted, "t").await),
+        ["aborted", "open"]
+    );
     assert!(consume_all(&client, "t").await.is_empty());
 
     let options = GroupOptions::new("g").topic("t");
-    let mut member = eager.group_consumer(options).await.unwrap();
+    let mut member = read_uncommitted.group_consumer(options).await.unwrap();
     let first = member.next().await.unwrap();
     assert_eq!(first.record.value.unwrap(), "aborted");
 
     // The end offset is after the open transaction at one isolation level, and before it at the
     // other.
     let from_now = ConsumerOptions::new("t").from(OffsetSpec::Latest);
-    let mut follower = eager.consumer(from_now.clone()).await.unwrap();
-    let mut careful = client.consumer(from_now).await.unwrap();
+    let mut follower = read_uncommitted.consumer(from_now.clone()).await.unwrap();
+    let mut read_committed = client.consumer(from_now).await.unwrap();
     let sent = transaction.send("t", ProducerRecord::new("more")).await;
     sent.unwrap().await.unwrap();
     assert_eq!(follower.next().await.unwrap().value.unwrap(), "more");
-    let back = OffsetSpec::At(Offset(2));
-    follower.seek(PartitionId(0), back).await.unwrap();
+    let earlier_offset = OffsetSpec::At(Offset(2));
+    follower.seek(PartitionId(0), earlier_offset).await.unwrap();
     assert_eq!(follower.next().await.unwrap().value.unwrap(), "open");
     transaction.commit().await.unwrap();
-    assert_eq!(careful.next().await.unwrap().value.unwrap(), "open");
+    assert_eq!(read_committed.next().await.unwrap().value.unwrap(), "open");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,11 +163,11 @@ async fn administrators_find_and_end_transactions_that_block_readers() {
     assert_eq!(listed[0].partitions[0].partitions, [1]);
     assert_eq!(listed[0], client.describe_transaction("id").await.unwrap());
     let body = client.observe("/held-back").await.unwrap();
-    let whose = format!(
+    let expected_message = format!(
         "t-1: 1 offsets wait for a transaction of producer {}",
         listed[0].producer.id.0
     );
-    assert!(body.starts_with(&whose), "{body}");
+    assert!(body.starts_with(&expected_message), "{body}");
     let lag = "millrace_last_stable_offset_lag{topic=\"t\",partition=\"1\"} 1\n";
     let metrics = client.metrics().await.unwrap();
     assert!(metrics.contains(lag), "{metrics}");
@@ -189,15 +192,15 @@ async fn consume_transform_produce_is_exactly_once() {
     let records = client.producer(millrace_client::ProducerOptions::new("from"));
     let records = records.await.unwrap();
     crate::rig::produce(&records, (0..300).map(|at| format!("{at:03}"))).await;
-    let mut left = 3;
-    while left > 0 {
-        left -= 1;
+    let mut remaining = 3;
+    while remaining > 0 {
+        remaining -= 1;
         let mut member = member(&client, CommitMode::Manual).await;
         let mut producer = producer(&client, "id").await;
         let mut rounds = 0;
         loop {
             let batch = member.next_batch_before_end(30).await.unwrap();
-            if batch.is_empty() || rounds == 5 && left > 0 {
+            if batch.is_empty() || rounds == 5 && remaining > 0 {
                 break;
             }
             rounds += 1;
@@ -217,8 +220,8 @@ async fn consume_transform_produce_is_exactly_once() {
         }
         member.close().await.unwrap();
     }
-    let all: Vec<String> = (0..300).map(|at| format!("{at:03}")).collect();
-    assert_eq!(committed(&client, "to", 300).await, all);
+    let values: Vec<String> = (0..300).map(|at| format!("{at:03}")).collect();
+    assert_eq!(committed(&client, "to", 300).await, values);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

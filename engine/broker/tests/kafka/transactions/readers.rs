@@ -4,7 +4,7 @@ use millrace_model::ErrorCode;
 use millrace_testkit::poll::eventually_within;
 
 use super::ends::TIMEOUT;
-use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, read, seen};
+use super::producer::{COMMITTED, Flow, Producer, UNCOMMITTED, end_for, read, visible_values};
 use crate::client::{Kafka, batch, batches};
 use crate::rig::Rig;
 
@@ -15,35 +15,38 @@ fn read_committed_sees_transactions_atomically() {
     for flow in Flow::ALL {
         let topic = format!("{flow:?}");
         kafka.topic(&topic);
-        let mut one = Producer::begin(&mut kafka, &format!("one-{flow:?}"), flow);
+        let mut first = Producer::begin(&mut kafka, &format!("one-{flow:?}"), flow);
         let mut other = Producer::begin(&mut kafka, &format!("other-{flow:?}"), flow);
         assert_eq!(
-            one.produce(&mut kafka, &topic, &["a", "b"]),
+            first.produce(&mut kafka, &topic, &["a", "b"]),
             ErrorCode::None
         );
         assert_eq!(other.produce(&mut kafka, &topic, &["x"]), ErrorCode::None);
         kafka.produce(&topic, 0, batch(&["plain"]));
-        assert!(seen(&mut kafka, &topic, COMMITTED).is_empty());
+        assert!(visible_values(&mut kafka, &topic, COMMITTED).is_empty());
         assert_eq!(
-            seen(&mut kafka, &topic, UNCOMMITTED),
+            visible_values(&mut kafka, &topic, UNCOMMITTED),
             ["a", "b", "x", "plain"]
         );
         assert_eq!(end_for(&mut kafka, &topic, COMMITTED), 0);
         assert_eq!(end_for(&mut kafka, &topic, UNCOMMITTED), 4);
 
-        assert_eq!(one.end(&mut kafka, true), ErrorCode::None);
+        assert_eq!(first.end(&mut kafka, true), ErrorCode::None);
         eventually_within(TIMEOUT, "the last stable offset", || {
             end_for(&mut kafka, &topic, COMMITTED) == 2
         });
-        assert_eq!(seen(&mut kafka, &topic, COMMITTED), ["a", "b"]);
+        assert_eq!(visible_values(&mut kafka, &topic, COMMITTED), ["a", "b"]);
 
         assert_eq!(other.end(&mut kafka, false), ErrorCode::None);
         eventually_within(TIMEOUT, "the last stable offset", || {
             end_for(&mut kafka, &topic, COMMITTED) == 6
         });
-        assert_eq!(seen(&mut kafka, &topic, COMMITTED), ["a", "b", "plain"]);
         assert_eq!(
-            seen(&mut kafka, &topic, UNCOMMITTED),
+            visible_values(&mut kafka, &topic, COMMITTED),
+            ["a", "b", "plain"]
+        );
+        assert_eq!(
+            visible_values(&mut kafka, &topic, UNCOMMITTED),
             ["a", "b", "x", "plain"]
         );
         let data = read(&mut kafka, &topic, 0, UNCOMMITTED);
@@ -91,6 +94,6 @@ async fn native_consumers_see_committed_records() {
     eventually_within(TIMEOUT, "the last stable offset", || {
         end_for(&mut kafka, "t", COMMITTED) == 10
     });
-    let seen = crate::rig::consume_all(&client, "t").await;
-    assert_eq!(crate::rig::texts(&seen), ["a", "a", "c", "c", "plain"]);
+    let consumed = crate::rig::consume_all(&client, "t").await;
+    assert_eq!(crate::rig::texts(&consumed), ["a", "a", "c", "c", "plain"]);
 }

@@ -5,7 +5,7 @@ use millrace_kafka::{
     DescribeProducersTopicRequest, Response,
 };
 use millrace_model::{BatchSpec, ErrorCode, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
-use millrace_testkit::client::{Kafka, PRODUCE, only, produce_request};
+use millrace_testkit::client::{Kafka, PRODUCE, produce_request, single_result};
 use millrace_testkit::delays::{TOPIC, YEAR_MS, builder, create, delayed, visible};
 use millrace_testkit::poll::eventually;
 use millrace_testkit::transactional_producer::{Flow, Producer};
@@ -35,17 +35,17 @@ fn records_are_due_to_the_millisecond_and_retention_starts_then() {
         0,
         delayed([("c", 30 * DAY_MS), ("b", 1000), ("a", 999)]),
     );
-    dev.pass(999);
+    dev.advance_clock(999);
     assert_eq!(visible(&mut kafka, 0, 1), ["a"]);
-    dev.pass(1);
+    dev.advance_clock(1);
     assert_eq!(visible(&mut kafka, 1, 1), ["b"]);
-    dev.pass(29 * DAY_MS);
+    dev.advance_clock(29 * DAY_MS);
     eventually("retention", || {
-        dev.pass(1);
+        dev.advance_clock(1);
         kafka.fetch(TOPIC, 0, 0).error_code == ErrorCode::OffsetOutOfRange as i16
     });
     assert_eq!(metric(&dev, "delayed_records"), 1);
-    dev.pass(DAY_MS);
+    dev.advance_clock(DAY_MS);
     assert_eq!(visible(&mut kafka, 2, 1), ["c"]);
     assert_eq!(metric(&dev, "delayed_records_delivered_total"), 3);
 }
@@ -79,18 +79,18 @@ fn an_overdue_transaction_is_delivered_at_its_commit_and_an_aborted_one_never() 
     kafka.produce(TOPIC, 0, delayed([("earlier", 20)]));
     let mut aborted = begin(&mut kafka, "aborted", Flow::Tv1);
     let mut committed = begin(&mut kafka, "committed", Flow::Tv2);
-    dev.pass(20);
+    dev.advance_clock(20);
     assert_eq!(visible(&mut kafka, 0, 1), ["earlier"]);
 
     let topics = vec![DescribeProducersTopicRequest {
         name: TOPIC.to_owned(),
         partition_indexes: vec![0],
     }];
-    let Response::DescribeProducers(found) = kafka.call(0, DescribeProducersRequest { topics })
+    let Response::DescribeProducers(response) = kafka.call(0, DescribeProducersRequest { topics })
     else {
         panic!("another response");
     };
-    let producers = found.topics[0].partitions[0].active_producers.iter();
+    let producers = response.topics[0].partitions[0].active_producers.iter();
     let mut starts: Vec<_> = producers.map(|it| it.current_txn_start_offset).collect();
     starts.sort_unstable();
     assert_eq!(starts, [1, 2]);
@@ -113,7 +113,7 @@ fn a_full_backlog_rejects_producers_until_it_is_delivered() {
         kafka.produce(TOPIC, 0, batch.clone());
     }
     eventually("the limit", || metric(&dev, "delayed_full_partitions") == 1);
-    let rejected = only(kafka.call(
+    let rejected = single_result(kafka.call(
         PRODUCE,
         produce_request(-1, TOPIC, [(0, Some(batch.clone()))]),
     ));
@@ -124,7 +124,7 @@ fn a_full_backlog_rejects_producers_until_it_is_delivered() {
             .unwrap()
             .contains("delivery.delay.max.bytes")
     );
-    dev.pass(5);
+    dev.advance_clock(5);
     assert_eq!(visible(&mut kafka, 0, 2).len(), 2);
     assert_eq!(kafka.produce(TOPIC, 0, batch), 2);
 }
@@ -136,29 +136,29 @@ fn a_backlog_beyond_memory_is_delivered_in_order_and_a_far_record_pins_no_space(
     kafka.produce(TOPIC, 0, delayed([("far", YEAR_MS)]));
     let value = |delay: u64| format!("{delay}{}", " ".repeat(4000));
     let delays: Vec<u64> = (0..COUNT).map(|n| 1 + n * 7919 % COUNT).collect();
-    for some in delays.chunks(100) {
+    for chunk in delays.chunks(100) {
         kafka.produce(
             TOPIC,
             0,
-            delayed(some.iter().map(|delay| (value(*delay), *delay))),
+            delayed(chunk.iter().map(|delay| (value(*delay), *delay))),
         );
     }
     kafka.produce(TOPIC, 0, delayed([("plain", 0)]));
     assert_eq!(visible(&mut kafka, 0, 1), ["plain"]);
     assert_eq!(metric(&dev, "delayed_records"), COUNT + 1);
     assert!(metric(&dev, "delayed_memory_bytes") < 6 << 20);
-    dev.pass(COUNT);
+    dev.advance_clock(COUNT);
     assert!(
         visible(&mut kafka, 1, delays.len())
             .into_iter()
             .eq((1..=COUNT).map(value))
     );
-    dev.pass(8 * DAY_MS);
+    dev.advance_clock(8 * DAY_MS);
     eventually("free space", || {
-        dev.pass(1);
+        dev.advance_clock(1);
         metric(&dev, "log_bytes") < 6 << 20
     });
-    dev.pass(YEAR_MS - 8 * DAY_MS);
+    dev.advance_clock(YEAR_MS - 8 * DAY_MS);
     assert_eq!(visible(&mut kafka, COUNT + 1, 1), ["far"]);
 }
 
@@ -192,7 +192,7 @@ fn an_idle_partition_returns_the_memory_that_others_need() {
     eventually("the spill", || {
         metric(&dev, "delayed_memory_bytes") < 3 << 20
     });
-    dev.pass(5);
+    dev.advance_clock(5);
     eventually("all records", || {
         metric(&dev, "delayed_records_delivered_total") == 68
     });

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use millrace_model::ErrorCode;
-use millrace_testkit::client::{Kafka, PRODUCE, batch, only, produce_request, records};
+use millrace_testkit::client::{Kafka, PRODUCE, batch, produce_request, records, single_result};
 use millrace_testkit::group_client as groups;
 use millrace_testkit::process::{BrokerProcess, Launcher};
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ impl Dev {
         call(self.address("http"), method, path, body)
     }
 
-    fn pass(&self, millis: u64) {
+    fn advance_clock(&self, millis: u64) {
         let body = json!({ "advance_ms": millis }).to_string();
         let (status, clock) = self.call("POST", "/dev/clock", &body);
         assert_eq!(status, 200, "{clock}");
@@ -53,7 +53,7 @@ impl Dev {
 
     /// Returns the directories that this process created.
     fn directories(&self) -> Vec<String> {
-        left_by(self.process.id())
+        leftover_files(self.process.id())
     }
 
     /// Closes standard input, and returns the exit code and remaining output.
@@ -84,13 +84,15 @@ fn call_text(http: SocketAddr, method: &str, path: &str, body: &str) -> (u16, St
     (status, body.to_owned())
 }
 
-fn left_by(process: u32) -> Vec<String> {
+fn leftover_files(process: u32) -> Vec<String> {
     let name = format!("millrace-dev-{process}-");
     let paths = [Path::new("/dev/shm").to_owned(), std::env::temp_dir()];
     let entries = paths.iter().flat_map(std::fs::read_dir).flatten();
     let names = entries.flatten().map(|entry| entry.file_name());
     let names = names.map(|name| name.to_string_lossy().into_owned());
-    names.filter(|found| found.starts_with(&name)).collect()
+    names
+        .filter(|file_name| file_name.starts_with(&name))
+        .collect()
 }
 
 #[test]
@@ -107,7 +109,7 @@ fn dev_mode_prints_its_addresses_exits_with_its_input_and_cleans_up() {
     TcpStream::connect(dev.address("kafka")).unwrap();
     assert_eq!(dev.directories().len(), 1);
     assert_eq!(dev.end(), (Some(0), String::new()));
-    assert_eq!(left_by(process), Vec::<String>::new());
+    assert_eq!(leftover_files(process), Vec::<String>::new());
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn files_of_a_killed_broker_are_removed_at_the_next_start() {
     let process = killed.process.id();
     killed.process.kill();
     let next = Dev::start(&[]);
-    assert_eq!(left_by(process), Vec::<String>::new());
+    assert_eq!(leftover_files(process), Vec::<String>::new());
     assert_eq!(next.directories().len(), 1, "a living one keeps its own");
 }
 
@@ -129,7 +131,7 @@ fn a_signal_stops_dev_mode_and_keep_ignores_end_of_input() {
     let process = dev.process.id();
     dev.process.signal(libc::SIGTERM);
     assert_eq!(dev.end(), (Some(0), String::new()));
-    assert_eq!(left_by(process), Vec::<String>::new());
+    assert_eq!(leftover_files(process), Vec::<String>::new());
 }
 
 #[test]
@@ -138,7 +140,7 @@ fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
     std::fs::write(file.path(), "orders\nusers:none\n").unwrap();
     let file = file.path().to_str().unwrap();
     let listening = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let taken = listening.local_addr().unwrap().to_string();
+    let occupied_address = listening.local_addr().unwrap().to_string();
     for (options, code, expected) in [
         (
             &["--data-dir", "/tmp/mine"][..],
@@ -153,14 +155,14 @@ fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
         (&["--topic", "a b=c"], 2, "topic a: "),
         (&["--topics", file], 2, "line 2: `users:none`"),
         (&["--topics", "/no/such/file"], 2, "/no/such/file"),
-        (&["--kafka", &taken], 3, &taken),
+        (&["--kafka", &occupied_address], 3, &occupied_address),
     ] {
         let dev = Dev::start(options);
         let error = dev.line["error"].as_str().unwrap_or_default().to_owned();
         assert!(error.contains(expected), "{options:?}: {error}");
         let process = dev.process.id();
         assert_eq!(dev.end(), (Some(code), String::new()), "{options:?}");
-        assert_eq!(left_by(process), Vec::<String>::new(), "{options:?}");
+        assert_eq!(leftover_files(process), Vec::<String>::new(), "{options:?}");
     }
     drop(listening);
 }
@@ -169,26 +171,26 @@ fn an_error_is_one_json_line_with_the_exit_code_of_serve() {
 fn the_clock_endpoint_validates_input_and_is_dev_only() {
     let dev = Dev::start(&["--clock", "manual"]);
     let (_, before) = dev.call("GET", "/dev/clock", "");
-    for wrong in [
+    for invalid_body in [
         "",
         "{}",
         "{\"advance_ms\":-1}",
         "{\"advance_ms\":1,\"by\":2}",
         "[1.5]",
     ] {
-        let (status, body) = dev.call("POST", "/dev/clock", wrong);
+        let (status, body) = dev.call("POST", "/dev/clock", invalid_body);
         let error = body["error"].as_str().unwrap_or_default();
         assert!(
             status == 400 && error.contains("advance_ms"),
-            "{wrong}: {body}"
+            "{invalid_body}: {body}"
         );
     }
-    let far = json!({ "advance_ms": u64::MAX }).to_string();
-    assert_eq!(dev.call("POST", "/dev/clock", &far).0, 400);
+    let overflowing_body = json!({ "advance_ms": u64::MAX }).to_string();
+    assert_eq!(dev.call("POST", "/dev/clock", &overflowing_body).0, 400);
     assert_eq!(dev.call("POST", "/dev/clock", &" ".repeat(100_000)).0, 413);
     assert_eq!(dev.call("POST", "/dev/else", "{}").0, 404);
     assert_eq!(dev.call("POST", "/metrics", "{}").0, 405);
-    dev.pass(1_500);
+    dev.advance_clock(1_500);
     let (_, after) = dev.call("GET", "/dev/clock", "");
     let now = |clock: &Value| clock["now_ms"].as_i64().unwrap();
     assert_eq!(now(&after) - now(&before), 1_500, "it stands otherwise");
@@ -204,15 +206,15 @@ fn advancing_the_clock_triggers_retention() {
         let mut kafka = Kafka::connect(dev.address("kafka"));
         kafka.produce("orders", 0, batch(&["a", "b", "c"]));
         assert_eq!(records(&kafka.fetch("orders", 0, 0)).len(), 3);
-        dev.pass(6 * DAY_MS);
+        dev.advance_clock(6 * DAY_MS);
         assert_eq!(records(&kafka.fetch("orders", 0, 0)).len(), 3);
-        dev.pass(DAY_MS + HOUR_MS);
-        let gone = kafka.fetch("orders", 0, 0);
-        assert_eq!(gone.error_code, ErrorCode::OffsetOutOfRange as i16);
+        dev.advance_clock(DAY_MS + HOUR_MS);
+        let expired = kafka.fetch("orders", 0, 0);
+        assert_eq!(expired.error_code, ErrorCode::OffsetOutOfRange as i16);
         kafka.produce("orders", 0, batch(&["d"]));
-        let left = kafka.fetch("orders", 0, 3);
-        assert_eq!(records(&left), [(3, "d".to_owned())]);
-        assert_eq!(left.log_start_offset, 3);
+        let retained = kafka.fetch("orders", 0, 3);
+        assert_eq!(records(&retained), [(3, "d".to_owned())]);
+        assert_eq!(retained.log_start_offset, 3);
         assert_eq!(dev.end().0, Some(0));
     }
 }
@@ -223,12 +225,12 @@ fn injected_faults_fail_the_requested_number_of_requests() {
     let fault = |request: &str, error: &str, count: u32| {
         json!({ "request": request, "topic": "orders", "error": error, "count": count }).to_string()
     };
-    let (status, left) = dev.call(
+    let (status, remaining) = dev.call(
         "POST",
         "/dev/fault",
         &fault("produce", "NOT_LEADER_OR_FOLLOWER", 2),
     );
-    assert_eq!((status, &left[0]["count"]), (200, &json!(2)));
+    assert_eq!((status, &remaining[0]["count"]), (200, &json!(2)));
     let (status, _) = dev.call(
         "POST",
         "/dev/fault",
@@ -239,7 +241,7 @@ fn injected_faults_fail_the_requested_number_of_requests() {
     kafka.produce("users", 0, batch(&["a"]));
     for _ in 0..2 {
         let request = produce_request(-1, "orders", [(0, Some(batch(&["a"])))]);
-        let rejected = only(kafka.call(PRODUCE, request));
+        let rejected = single_result(kafka.call(PRODUCE, request));
         assert_eq!(rejected.error_code, ErrorCode::NotLeaderOrFollower as i16);
     }
     assert_eq!(kafka.produce("orders", 0, batch(&["a"])), 0);
@@ -249,23 +251,27 @@ fn injected_faults_fail_the_requested_number_of_requests() {
     assert_eq!(dev.call("GET", "/dev/fault", ""), (200, json!([])));
     // Cancel the fault before it triggers.
     for count in [5, 0] {
-        let (status, left) = dev.call(
+        let (status, remaining) = dev.call(
             "POST",
             "/dev/fault",
             &fault("produce", "REQUEST_TIMED_OUT", count),
         );
         assert_eq!(
-            (status, left.as_array().unwrap().len()),
+            (status, remaining.as_array().unwrap().len()),
             (200, usize::from(count > 0))
         );
     }
     kafka.produce("orders", 0, batch(&["b"]));
-    for wrong in [
+    for invalid_fault in [
         fault("produce", "NONE", 1),
         fault("produce", "OOPS", 1),
         fault("delete", "NOT_LEADER_OR_FOLLOWER", 1),
     ] {
-        assert_eq!(dev.call("POST", "/dev/fault", &wrong).0, 400, "{wrong}");
+        assert_eq!(
+            dev.call("POST", "/dev/fault", &invalid_fault).0,
+            400,
+            "{invalid_fault}"
+        );
     }
 }
 
@@ -277,7 +283,7 @@ fn advancing_the_clock_expires_group_sessions() {
     assert_eq!(joined.error_code, 0);
     silent.sync("shop", &joined).unwrap();
     assert_eq!(silent.heartbeat("shop", &joined), ErrorCode::None);
-    dev.pass(HOUR_MS);
+    dev.advance_clock(HOUR_MS);
     assert_eq!(
         silent.heartbeat("shop", &joined),
         ErrorCode::UnknownMemberId
@@ -308,16 +314,16 @@ fn several_brokers_are_one_cluster_with_one_clock() {
     let leader = &brokers[usize::try_from(leaders[0] - 1).unwrap()];
     let mut kafka = Kafka::connect(address(leader, "kafka"));
     kafka.produce("orders", 0, batch(&["a", "b"]));
-    dev.pass(8 * DAY_MS);
+    dev.advance_clock(8 * DAY_MS);
     for broker in brokers {
         let (_, clock) = call(address(broker, "http"), "GET", "/dev/clock", "");
         assert_eq!(clock["ahead_ms"], 8 * DAY_MS);
     }
-    let gone = kafka.fetch("orders", 0, 0);
-    assert_eq!(gone.error_code, ErrorCode::OffsetOutOfRange as i16);
+    let expired = kafka.fetch("orders", 0, 0);
+    assert_eq!(expired.error_code, ErrorCode::OffsetOutOfRange as i16);
     let process = dev.process.id();
     assert_eq!(dev.end().0, Some(0));
-    assert_eq!(left_by(process), Vec::<String>::new());
+    assert_eq!(leftover_files(process), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -347,13 +353,13 @@ async fn the_clock_moves_delays_locks_and_backoff() {
     let record = ProducerRecord::new("job").deliver_after(Duration::from_millis(HOUR_MS));
     producer.deliver(record).await.unwrap();
     let mut receive_between = async |too_early_ms: u64, due_ms: u64| {
-        dev.pass(too_early_ms);
+        dev.advance_clock(too_early_ms);
         assert!(
             timeout(Duration::from_millis(300), queue.receive())
                 .await
                 .is_err()
         );
-        dev.pass(due_ms - too_early_ms);
+        dev.advance_clock(due_ms - too_early_ms);
         timeout(Duration::from_secs(25), queue.receive())
             .await
             .unwrap()
@@ -361,7 +367,7 @@ async fn the_clock_moves_delays_locks_and_backoff() {
     };
 
     let delayed = receive_between(HOUR_MS - 1, HOUR_MS + 1).await;
-    dev.pass(20_000);
+    dev.advance_clock(20_000);
     delayed.renew().await.unwrap();
     let expired = receive_between(29_000, 31_000).await;
     assert_eq!((delayed.delivery_count, expired.delivery_count), (1, 2));

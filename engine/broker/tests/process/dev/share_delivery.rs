@@ -39,16 +39,16 @@ fn waiting_consumers_share_a_batch_and_each_group_gets_every_record() {
         worker.send_fetch(60_000);
     }
     produce(&mut kafka, 0..30);
-    let mut all = workers
+    let mut acquired = workers
         .each_mut()
         .map(|it| it.receive_fetch().unwrap())
         .concat();
-    for (worker, (offsets, _)) in workers.iter_mut().zip(all.clone()) {
+    for (worker, (offsets, _)) in workers.iter_mut().zip(acquired.clone()) {
         worker.ack(offsets, ACCEPT).unwrap();
         assert_eq!(worker.poll(), []);
     }
-    all.sort_by_key(|it| it.0.start);
-    assert_eq!(all, [(0..10, 1), (10..20, 1), (20..30, 1)]);
+    acquired.sort_by_key(|it| it.0.start);
+    assert_eq!(acquired, [(0..10, 1), (10..20, 1), (20..30, 1)]);
     assert_eq!(
         Worker::new(dev.address("kafka"), "h", "a").poll(),
         [(0..30, 1)]
@@ -93,7 +93,7 @@ fn an_expired_lock_passes_to_a_waiting_consumer() {
     assert_eq!((a.poll(), b.poll()), (vec![(0..1, 1)], vec![]));
     b.send_fetch(30_000);
     // The timer covers the remainder.
-    dev.pass(59_700);
+    dev.advance_clock(59_700);
     assert_eq!(b.receive_fetch().unwrap(), [(0..1, 2)]);
     assert_eq!(a.ack(0..1, ACCEPT), Err(ErrorCode::InvalidRecordState));
     b.ack(0..1, ACCEPT).unwrap();
@@ -132,7 +132,7 @@ fn renewal_keeps_a_record_for_three_lock_durations() {
     assert_eq!(a.ack(0..1, RENEW), Err(ErrorCode::InvalidRequest));
     a.is_renew_ack = true;
     for _ in 0..6 {
-        dev.pass(30_000);
+        dev.advance_clock(30_000);
         a.ack(0..1, RENEW).unwrap();
         assert_eq!(b.poll(), []);
     }
@@ -168,7 +168,7 @@ fn a_held_record_does_not_stop_the_partition_and_locks_stay_limited() {
             a.ack(offsets, kind).unwrap();
         }
         a.ack(0..1, kind).unwrap();
-        dev.pass(900_000);
+        dev.advance_clock(900_000);
     }
     assert_eq!(progress(&mut kafka), (100_000, 0));
 }
@@ -203,16 +203,18 @@ fn compacted_offsets_are_never_acquired() {
     // This count becomes outdated.
     assert_eq!(progress(&mut kafka).0, 0);
     eventually("retention", || {
-        dev.pass(700_000);
+        dev.advance_clock(700_000);
         records(&kafka.fetch("t", 0, 0)).len() == 2
     });
     eventually("the lag", || progress(&mut kafka) == (0, 2));
-    let (mut a, left) = (
+    let (mut a, remaining) = (
         worker(&dev, "a"),
         [(950_007..950_008, 1), (999_999..1_000_000, 1)],
     );
-    assert_eq!(a.poll(), left);
-    left.into_iter().for_each(|it| a.ack(it.0, ACCEPT).unwrap());
+    assert_eq!(a.poll(), remaining);
+    remaining
+        .into_iter()
+        .for_each(|it| a.ack(it.0, ACCEPT).unwrap());
     assert_eq!(progress(&mut kafka), (1_000_000, 0));
 }
 
@@ -298,12 +300,12 @@ fn backoff_doubles_while_other_records_pass() {
     a.poll();
     for (count, wait) in (1..).zip([100_000, 200_000, 400_000, 800_000]) {
         a.ack(0..1, RELEASE).unwrap();
-        dev.pass(wait - 30_000);
+        dev.advance_clock(wait - 30_000);
         let other = i64::from(count)..i64::from(count) + 1;
         produce(&mut kafka, other.clone());
         assert_eq!(a.take(), [(other.clone(), 1)]);
         a.ack(other, ACCEPT).unwrap();
-        dev.pass(30_000 + wait / 5);
+        dev.advance_clock(30_000 + wait / 5);
         assert_eq!(a.take(), [(0..1, count + 1)]);
     }
 }
@@ -342,7 +344,7 @@ fn dead_letters_wait_for_their_topic_and_copy_available_data() {
         "dlq.t",
         &[],
         &[
-            ACCEPTS_LETTERS,
+            ACCEPTS_DEAD_LETTERS,
             ("max.message.bytes", "2000"),
             ("compression.type", "uncompressed"),
         ],

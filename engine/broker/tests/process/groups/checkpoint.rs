@@ -8,13 +8,13 @@ use super::rig::Rig;
 const PARTITIONS: i32 = 20;
 
 /// Commits to all partitions with long metadata, 80 KB per request.
-pub(crate) fn commit_much(kafka: &mut Kafka, rounds: std::ops::Range<i64>) {
-    let words = "x".repeat(4_000);
+pub(crate) fn commit_large_metadata(kafka: &mut Kafka, rounds: std::ops::Range<i64>) {
+    let metadata = "x".repeat(4_000);
     for round in rounds {
         let offsets: Vec<_> = (0..PARTITIONS)
             .map(|p| (p, round * 1_000 + i64::from(p)))
             .collect();
-        let codes = kafka.try_commit("g", "t", &offsets, &words).unwrap();
+        let codes = kafka.try_commit("g", "t", &offsets, &metadata).unwrap();
         assert!(codes.iter().all(|code| *code as i16 == 0), "{codes:?}");
     }
 }
@@ -43,7 +43,7 @@ fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
     let mut round = 0;
     for incarnation in 1..=3 {
         // More than the 4 MiB after which a checkpoint is made.
-        commit_much(&mut kafka, round..round + 60);
+        commit_large_metadata(&mut kafka, round..round + 60);
         round += 60;
         let since = Instant::now();
         while rig.metric("millrace_group_checkpoints_total") == 0 {
@@ -78,7 +78,7 @@ fn kills_around_a_checkpoint_lose_nothing() {
     let mut round = 0;
     for _ in 0..6 {
         let rounds = random.i64(48..56);
-        commit_much(&mut kafka, round..round + rounds);
+        commit_large_metadata(&mut kafka, round..round + rounds);
         round += rounds;
         rig.kill();
         rig.restart();

@@ -45,8 +45,8 @@ impl Member {
             self.kafka.receive_heartbeat(),
             ErrorCode::RebalanceInProgress
         );
-        let again = long_join(&self.joined.member_id);
-        let Response::JoinGroup(joined) = self.kafka.call(7, again) else {
+        let rejoin_request = long_join(&self.joined.member_id);
+        let Response::JoinGroup(joined) = self.kafka.call(7, rejoin_request) else {
             panic!("another answer");
         };
         self.joined = joined;
@@ -66,7 +66,7 @@ impl Member {
 
 fn connect(rig: &Rig, software: &str) -> Kafka {
     let mut kafka = rig.kafka();
-    kafka.introduce(software);
+    kafka.send_software_name(software);
     kafka
 }
 

@@ -75,10 +75,10 @@ fn acknowledged_commits_survive_ten_kills() {
         rig.restart();
         let mut kafka = rig.kafka();
         for (&(group, partition), &(acknowledged, sent)) in &ledger {
-            let found = kafka.committed(&name(group), "t", &[partition])[0];
+            let committed = kafka.committed(&name(group), "t", &[partition])[0];
             assert!(
-                (acknowledged..=sent).contains(&found),
-                "life {round}, group {group}, partition {partition}: {found} is not within \
+                (acknowledged..=sent).contains(&committed),
+                "life {round}, group {group}, partition {partition}: {committed} is not within \
                  {acknowledged} and {sent}"
             );
             next = next.max(sent + 1);

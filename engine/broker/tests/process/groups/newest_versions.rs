@@ -20,20 +20,20 @@ fn start() -> (Rig, Kafka, MetadataResponse) {
     let rig = Rig::start();
     let mut kafka = rig.kafka();
     kafka.auto_create_topic("t");
-    let all = MetadataRequest {
+    let all_topics = MetadataRequest {
         topics: None,
         ..Default::default()
     };
-    let metadata = call!(kafka, Metadata, 12, all);
+    let metadata = call!(kafka, Metadata, 12, all_topics);
     (rig, kafka, metadata)
 }
 
 #[test]
 fn offsets_are_committed_and_fetched_by_topic_id() {
     let (_rig, mut kafka, metadata) = start();
-    let known = metadata.topics[0].topic_id;
+    let known_id = metadata.topics[0].topic_id;
     for (topic_id, code, offset) in [
-        (known, ErrorCode::None, 7),
+        (known_id, ErrorCode::None, 7),
         (TopicId([9; 16]), ErrorCode::UnknownTopicId, -1),
     ] {
         let mut request = commit("g", "", &[(0, 7)], "");
@@ -44,7 +44,7 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
             (topic_id, code as i16)
         );
 
-        let named = OffsetFetchRequestTopics {
+        let request_topic = OffsetFetchRequestTopics {
             topic_id,
             partition_indexes: vec![0],
             ..Default::default()
@@ -69,8 +69,11 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
                 partition.committed_offset,
             )
         };
-        assert_eq!(fetch(Some(vec![named])), (topic_id, code as i16, offset));
-        assert_eq!(fetch(None), (known, 0, 7));
+        assert_eq!(
+            fetch(Some(vec![request_topic])),
+            (topic_id, code as i16, offset)
+        );
+        assert_eq!(fetch(None), (known_id, 0, 7));
     }
     assert_eq!(kafka.committed("g", "t", &[0]), [7]);
 }

@@ -100,7 +100,7 @@ fn a_record_at_a_reassigned_offset_gets_its_own_dead_letter() {
     let mut rig = Rig::start();
     let mut kafka = Kafka::connect(rig.kafka_address());
     create_topic(&mut kafka, "t", &[], &[("write.caching", "true")]);
-    create_topic(&mut kafka, "dlq.t", &[], &[ACCEPTS_LETTERS]);
+    create_topic(&mut kafka, "dlq.t", &[], &[ACCEPTS_DEAD_LETTERS]);
     create_group(&mut kafka, "g", &DEAD_LETTERS);
     produce(&mut kafka, 0..1);
     let reject = |rig: &Rig, values, count| {

@@ -48,7 +48,7 @@ fn join(kafka: &mut Kafka) -> StreamsGroupHeartbeatResponse {
     response
 }
 
-fn listed(kafka: &mut Kafka) -> String {
+fn list_groups(kafka: &mut Kafka) -> String {
     match kafka.call(5, ListGroupsRequest::default()) {
         Response::ListGroups(it) => {
             format!("{} {}", it.groups[0].group_type, it.groups[0].group_state)
@@ -86,7 +86,7 @@ fn a_member_keeps_its_tasks_when_the_coordinator_is_killed() {
     rig.kill();
     rig.restart();
     let mut kafka = rig.kafka();
-    assert_eq!(listed(&mut kafka), "streams Stable");
+    assert_eq!(list_groups(&mut kafka), "streams Stable");
     let after = heartbeat(&mut kafka, before.member_epoch);
     assert_eq!(after.member_epoch, before.member_epoch);
     assert_eq!(after.active_tasks, before.active_tasks);
@@ -99,7 +99,7 @@ fn only_an_empty_group_is_converted_and_it_keeps_its_offsets() {
     for _ in 0..2 {
         let classic = kafka.join("app", "");
         kafka.sync("app", &classic).unwrap();
-        assert_eq!(listed(&mut kafka), "classic Stable");
+        assert_eq!(list_groups(&mut kafka), "classic Stable");
         assert_eq!(
             join(&mut kafka).error_code,
             ErrorCode::GroupIdNotFound as i16
@@ -114,7 +114,7 @@ fn only_an_empty_group_is_converted_and_it_keeps_its_offsets() {
         rig.kill();
         rig.restart();
         kafka = rig.kafka();
-        assert_eq!(listed(&mut kafka), "streams Empty");
+        assert_eq!(list_groups(&mut kafka), "streams Empty");
         assert_eq!(kafka.committed("app", "t", &[1]), [42]);
     }
 }
@@ -149,5 +149,5 @@ fn unsupported_features_and_failed_creations_are_explained() {
         status.status_detail.contains("cannot create app-changelog"),
         "{status:?}"
     );
-    assert_eq!(listed(&mut kafka), "streams NotReady");
+    assert_eq!(list_groups(&mut kafka), "streams NotReady");
 }

@@ -9,7 +9,7 @@ use millrace_kafka::{
 };
 use millrace_model::ErrorCode;
 
-use super::checkpoint::commit_much;
+use super::checkpoint::commit_large_metadata;
 use super::client::{Kafka, TIMEOUT};
 use super::rig::Rig;
 use super::write_failure::limit_files;
@@ -135,7 +135,7 @@ fn pending_offsets_outlive_a_checkpoint_and_a_kill() {
     let (mut rig, mut kafka, producer) = start(600_000);
     assert_eq!(producer.stage(&mut kafka, 9), ErrorCode::None);
     // More than the 4 MiB after which a checkpoint is made.
-    commit_much(&mut kafka, 0..60);
+    commit_large_metadata(&mut kafka, 0..60);
     let since = Instant::now();
     while rig.metric("millrace_group_checkpoints_total") == 0 {
         assert!(since.elapsed() < TIMEOUT, "there is no checkpoint");
@@ -169,7 +169,7 @@ fn a_transaction_timeout_keeps_the_previous_offset() {
 fn a_marker_is_retried_after_a_disk_error() {
     let (mut rig, mut kafka, producer) = start(600_000);
     // The group log exceeds the limit, but the transaction log does not.
-    commit_much(&mut kafka, 0..3);
+    commit_large_metadata(&mut kafka, 0..3);
     assert_eq!(producer.stage(&mut kafka, 9), ErrorCode::None);
     limit_files(rig.pid(), 128 << 10);
     assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);

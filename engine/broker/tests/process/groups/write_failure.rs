@@ -31,10 +31,12 @@ fn a_failed_write_keeps_the_previous_commit() {
     kafka.auto_create_topic("t");
     kafka.commit("g", "t", &[(0, 1)]);
     limit_files(rig.pid(), 64 << 10);
-    let words = "x".repeat(4_000);
+    let metadata = "x".repeat(4_000);
     let mut last = 1;
     let failed = (2..200).find_map(|offset| {
-        let code = kafka.try_commit("g", "t", &[(0, offset)], &words).unwrap()[0];
+        let code = kafka
+            .try_commit("g", "t", &[(0, offset)], &metadata)
+            .unwrap()[0];
         match code {
             ErrorCode::None => last = offset,
             code => return Some(code),

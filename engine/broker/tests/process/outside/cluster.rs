@@ -9,7 +9,9 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use millrace_kafka::{MetadataRequest, MetadataResponsePartition};
-use millrace_testkit::client::{Kafka, batch, from, metadata, only, produce_request, records};
+use millrace_testkit::client::{
+    Kafka, batch, from, metadata, produce_request, records, single_result,
+};
 use millrace_testkit::poll::{eventually, eventually_within};
 use millrace_testkit::ports::free_port;
 use millrace_testkit::process::BrokerProcess;
@@ -28,8 +30,8 @@ const ISR_TIMEOUT: Duration = Duration::from_secs(60);
 /// A broker's ID and ports.
 struct Node {
     id: i32,
-    inside: u16,
-    outside: u16,
+    internal_port: u16,
+    external_port: u16,
     controller: u16,
     directory: TempDir,
 }
@@ -37,8 +39,8 @@ struct Node {
 fn nodes() -> [Node; 3] {
     [1, 2, 3].map(|id| Node {
         id,
-        inside: free_port(),
-        outside: free_port(),
+        internal_port: free_port(),
+        external_port: free_port(),
         controller: free_port(),
         directory: tempfile::tempdir().unwrap(),
     })
@@ -50,21 +52,26 @@ fn voters(nodes: &[Node; 3]) -> String {
 }
 
 /// Starts a broker from a file that names one client listener.
-fn start_from_properties(node: &Node, voters: &str, more: &str) -> BrokerProcess {
-    launcher(1, node.directory.path(), &properties(node, voters, more)).spawn()
+fn start_from_properties(node: &Node, voters: &str, extra_properties: &str) -> BrokerProcess {
+    launcher(
+        1,
+        node.directory.path(),
+        &properties(node, voters, extra_properties),
+    )
+    .spawn()
 }
 
-fn properties(node: &Node, voters: &str, more: &str) -> String {
+fn properties(node: &Node, voters: &str, extra_properties: &str) -> String {
     let Node {
         id,
-        outside,
+        external_port,
         controller,
         ..
     } = node;
     format!(
         "{COMMON}node.id={id}\nprocess.roles=broker,controller\ncluster.id={CLUSTER_ID}\n\
-         listeners=PLAINTEXT://:{outside},CONTROLLER://:{controller}\ncontroller.listener.names=CONTROLLER\n\
-         controller.quorum.voters={voters}\n{more}"
+         listeners=PLAINTEXT://:{external_port},CONTROLLER://:{controller}\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.voters={voters}\n{extra_properties}"
     )
 }
 
@@ -72,15 +79,17 @@ fn properties(node: &Node, voters: &str, more: &str) -> String {
 fn start_from_variables(node: &Node, voters: &str) -> BrokerProcess {
     let Node {
         id,
-        inside,
-        outside,
+        internal_port,
+        external_port,
         controller,
         ..
     } = node;
     let protocols = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT";
-    let listeners =
-        format!("PLAINTEXT://:{inside},CONTROLLER://:{controller},PLAINTEXT_HOST://:{outside}");
-    let advertised = format!("PLAINTEXT://localhost:{inside},PLAINTEXT_HOST://localhost:{outside}");
+    let listeners = format!(
+        "PLAINTEXT://:{internal_port},CONTROLLER://:{controller},PLAINTEXT_HOST://:{external_port}"
+    );
+    let advertised =
+        format!("PLAINTEXT://localhost:{internal_port},PLAINTEXT_HOST://localhost:{external_port}");
     let variables = [
         ("CLUSTER_ID", CLUSTER_ID.to_owned()),
         ("KAFKA_NODE_ID", id.to_string()),
@@ -98,7 +107,7 @@ fn start_from_variables(node: &Node, voters: &str) -> BrokerProcess {
 }
 
 fn connect(node: &Node) -> Kafka {
-    Kafka::connect((Ipv4Addr::LOCALHOST, node.outside).into())
+    Kafka::connect((Ipv4Addr::LOCALHOST, node.external_port).into())
 }
 
 /// Waits until the test's partition has `in_sync` replicas in sync, including its leader.
@@ -113,12 +122,12 @@ fn partition(node: &Node, in_sync: usize) -> MetadataResponsePartition {
 fn produce(leader: &Node, value: &str) {
     eventually("the acknowledgement", || {
         let request = produce_request(-1, "t", [(0, Some(batch(&[value])))]);
-        only(connect(leader).call(9, request)).error_code == 0
+        single_result(connect(leader).call(9, request)).error_code == 0
     });
 }
 
 /// Forms a cluster, kills the leader of a partition, and starts it again.
-fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> BrokerProcess) {
+fn assert_survives_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> BrokerProcess) {
     let mut brokers = nodes.each_ref().map(&start);
     for broker in &mut brokers {
         broker.wait_for_ready();
@@ -157,7 +166,7 @@ fn survives_a_kill(nodes: &[Node; 3], start: impl Fn(&Node) -> BrokerProcess) {
 #[test]
 fn a_properties_file_forms_a_cluster() {
     let nodes = nodes();
-    survives_a_kill(&nodes, |node| {
+    assert_survives_kill(&nodes, |node| {
         start_from_properties(node, &voters(&nodes), "")
     });
 }
@@ -165,7 +174,7 @@ fn a_properties_file_forms_a_cluster() {
 #[test]
 fn the_variables_of_a_compose_file_form_a_cluster() {
     let nodes = nodes();
-    survives_a_kill(&nodes, |node| start_from_variables(node, &voters(&nodes)));
+    assert_survives_kill(&nodes, |node| start_from_variables(node, &voters(&nodes)));
 }
 
 #[test]
@@ -174,7 +183,7 @@ fn a_kill_is_detected_although_the_advertised_listener_is_another_process() {
     let port = other.local_addr().unwrap().port();
     let advertised = format!("advertised.listeners=PLAINTEXT://localhost:{port}\n");
     let nodes = nodes();
-    survives_a_kill(&nodes, |node| {
+    assert_survives_kill(&nodes, |node| {
         start_from_properties(node, &voters(&nodes), &advertised)
     });
 }

@@ -67,7 +67,7 @@ fn properties(url: &str, audience: &str) -> String {
 }
 
 /// Returns whether a token is accepted. The mechanism must be offered in any case.
-fn logs_in(broker: SocketAddr, seed: u8, audience: &str) -> bool {
+fn authenticates(broker: SocketAddr, seed: u8, audience: &str) -> bool {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap()
@@ -107,7 +107,7 @@ fn the_broker_outlives_a_broken_issuer_and_is_ready_only_with_keys() {
     assert_eq!(broker.stdout(), "");
 
     issuer.serve_key(1);
-    assert!(logs_in(broker.wait_for_ready().kafka(), 1, "kafka"));
+    assert!(authenticates(broker.wait_for_ready().kafka(), 1, "kafka"));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_reload_keeps_the_old_keys_until_there_are_new_ones() {
         &properties(&old.url, "other"),
     );
     broker.wait_for_log("HTTP status 500");
-    assert!(logs_in(kafka, 1, "other") && !logs_in(kafka, 1, "kafka"));
+    assert!(authenticates(kafka, 1, "other") && !authenticates(kafka, 1, "kafka"));
 
     reload(
         &mut broker,
@@ -137,10 +137,10 @@ fn a_reload_keeps_the_old_keys_until_there_are_new_ones() {
         &properties(&new.url, "other"),
     );
     broker.wait_for_log("HTTP status 503");
-    assert!(logs_in(kafka, 1, "other"));
+    assert!(authenticates(kafka, 1, "other"));
     new.serve_key(2);
-    eventually("the new key", || logs_in(kafka, 2, "other"));
-    assert!(!logs_in(kafka, 1, "other"));
+    eventually("the new key", || authenticates(kafka, 2, "other"));
+    assert!(!authenticates(kafka, 1, "other"));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_reload_drops_the_only_issuer_only_with_security_open() {
 
     reload(&mut broker, directory.path(), addresses);
     broker.wait_for_log("To open the broker on purpose");
-    assert!(logs_in(kafka, 1, "kafka"));
+    assert!(authenticates(kafka, 1, "kafka"));
 
     reload(
         &mut broker,

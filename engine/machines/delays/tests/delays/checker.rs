@@ -18,13 +18,14 @@ impl Checker {
 
     /// Reports a committed record of the visible log, and the leader's clock at its append.
     pub(crate) fn consumed(&mut self, id: u64, at: i64) {
-        let what = match self.expected.remove(&id) {
+        let violation = match self.expected.remove(&id) {
             None => "is a duplicate, or was not committed",
             Some(Some(due)) if at < due => "is early",
             Some(None) if id < std::mem::replace(&mut self.last_plain, id) => "is out of order",
             Some(_) => return,
         };
-        self.violation.get_or_insert(format!("record {id} {what}"));
+        self.violation
+            .get_or_insert(format!("record {id} {violation}"));
     }
 
     /// Returns the number of waiting records, or the first violation. Everything that is due at

@@ -29,7 +29,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 #[test]
 fn a_delay_is_one_header_with_decimal_digits() {
-    let delay = |headers: &[_]| with_record(b"", headers, |record| Delay::of(&record));
+    let delay = |headers: &[_]| with_record(b"", headers, |record| Delay::from_headers(&record));
     assert_eq!(delay(&[("other", "x")]), Ok(Delay::None));
     assert_eq!(delay(&[(DELIVER_AT, "17")]), Ok(Delay::At(Timestamp(17))));
     assert_eq!(delay(&[(DELIVER_AFTER, "0")]), Ok(Delay::After(0)));
@@ -93,10 +93,10 @@ fn tickets_that_are_assigned_again_do_not_count_as_delivered() {
 
 #[test]
 fn later_versions_are_rejected() {
-    let later = FormatError::Version(2);
-    assert_eq!(Cursor::parse(b"2;anything"), Err(later));
-    assert_eq!(Checkpoint::decode(&[0, 2]), Err(later));
-    assert_eq!(Page::decode(&[0, 2]).unwrap_err(), later);
+    let version_error = FormatError::Version(2);
+    assert_eq!(Cursor::parse(b"2;anything"), Err(version_error));
+    assert_eq!(Checkpoint::decode(&[0, 2]), Err(version_error));
+    assert_eq!(Page::decode(&[0, 2]).unwrap_err(), version_error);
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn history(seed: u64, broken: Option<BrokenRule>) -> Result<(), String> {
         slack_bytes: rng.u64(..300),
     };
     let mut world = World::new(rng.fork(), limits);
-    world.broken = broken;
+    world.broken_rule = broken;
     for _ in 0..400 {
         match rng.u32(..100) {
             0..5 => world.produce(None),
@@ -37,14 +37,14 @@ fn history(seed: u64, broken: Option<BrokenRule>) -> Result<(), String> {
     }
     world.settle()?;
     world.now += 1_000_000;
-    let left = (
+    let remaining = (
         world.settle()?,
         world.schedule.backlog().bytes,
         world.stored_bytes(),
     );
-    match left {
+    match remaining {
         (0, 0, 0) => Ok(()),
-        left => Err(format!("records or bytes remain: {left:?}")),
+        remaining => Err(format!("records or bytes remain: {remaining:?}")),
     }
 }
 

@@ -93,7 +93,7 @@ pub(crate) struct World {
     pub(crate) schedule: Schedule,
     pub(crate) waiting: Log<Produced>,
     pub(crate) visible: Log<Delivered>,
-    pub(crate) broken: Option<BrokenRule>,
+    pub(crate) broken_rule: Option<BrokenRule>,
     /// The entries of the waiting log that leaders have read.
     pub(crate) entries_read: usize,
     stored: Log<(&'static [u8], Vec<u8>)>,
@@ -112,7 +112,7 @@ impl World {
             schedule: Schedule::new(Checkpoint::default()),
             waiting: Log::new(),
             visible: Log::new(),
-            broken: None,
+            broken_rule: None,
             entries_read: 0,
             stored: Log::new(),
             limits,
@@ -196,8 +196,8 @@ impl World {
                 at: self.now,
             });
         }
-        let wanted = self.schedule.wanted_pages(now, &self.limits).into_iter();
-        self.reading = wanted.map(|run| (run, self.page(run.page.0))).collect();
+        let to_load = self.schedule.pages_to_load(now, &self.limits).into_iter();
+        self.reading = to_load.map(|run| (run, self.page(run.page.0))).collect();
     }
 
     pub(crate) fn write(&mut self) {
@@ -312,6 +312,6 @@ impl World {
     }
 
     fn breaks(&self, rule: BrokenRule) -> bool {
-        self.broken == Some(rule)
+        self.broken_rule == Some(rule)
     }
 }

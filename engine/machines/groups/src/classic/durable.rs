@@ -11,7 +11,7 @@ use crate::{DescribedGroup, DescribedMember, GroupRecord, GroupType};
 
 impl ClassicGroup {
     /// Restores a group from its record. It is either Stable with members or Empty.
-    pub(crate) fn replayed(name: &str, value: ClassicGroupValue) -> Self {
+    pub(crate) fn from_record(name: &str, value: ClassicGroupValue) -> Self {
         let mut group = Self::new(name, value.state_timestamp);
         group.generation = value.generation;
         group.protocol_type = Some(value.protocol_type.clone()).filter(|kind| !kind.is_empty());
@@ -58,7 +58,7 @@ impl ClassicGroup {
     }
 
     /// Returns the group's last written record.
-    pub(crate) fn durable(&self) -> Option<GroupRecord> {
+    pub(crate) fn durable_record(&self) -> Option<GroupRecord> {
         let value = self.written.clone()?;
         Some(GroupRecord::ClassicGroup {
             group: self.name.clone(),
@@ -67,7 +67,7 @@ impl ClassicGroup {
     }
 
     /// Adds a tombstone for the group if it is in the log.
-    pub(crate) fn erase(&mut self, records: &mut Vec<GroupRecord>) {
+    pub(crate) fn add_tombstones(&mut self, records: &mut Vec<GroupRecord>) {
         if self.written.take().is_some() {
             records.push(GroupRecord::ClassicGroup {
                 group: self.name.clone(),
@@ -109,8 +109,8 @@ impl ClassicGroup {
     pub(super) fn can_be_written(&self, context: &GroupContext<'_>) -> bool {
         let protocol = self.protocol.as_deref();
         let members = self.members.iter().map(|(id, member)| {
-            let blobs = [member.metadata(protocol).len(), member.assignment.len()];
-            max_bytes_of_member(id, member.instance.as_deref(), &member.client, blobs)
+            let blob_lens = [member.metadata(protocol).len(), member.assignment.len()];
+            max_bytes_of_member(id, member.instance.as_deref(), &member.client, blob_lens)
         });
         let names = [
             Some(&self.name),

@@ -8,7 +8,7 @@
 //!
 //! **Invariant:** heartbeats are held only in Stable, and at most one per member.
 //! **Invariant:** a hold never outlasts the client's own session timer. Clients count the session
-//! from the last response, so a held response is sent at the latest when [`SHARE_OF_SESSION`] of
+//! from the last response, so a held response is sent at the latest when [`SESSION_FRACTION`] of
 //! the session has passed since the previous request.
 //!
 //! Heartbeats of static members are never held. They close without leaving the group and would wait
@@ -23,7 +23,7 @@ use crate::{Heartbeat, Response, Ticket};
 
 /// The fraction of the session timeout that may pass between a member's request and the response to
 /// its next heartbeat. The rest allows for network delay and a slow client.
-const SHARE_OF_SESSION: (i64, i64) = (2, 3);
+const SESSION_FRACTION: (i64, i64) = (2, 3);
 
 /// A member's heartbeat hold state.
 #[derive(Debug, Default)]
@@ -34,12 +34,12 @@ pub(super) struct Hold {
     since: Option<Timestamp>,
     /// Whether the connection closed during a hold. The client may not tolerate holds, so its later
     /// heartbeats are not held.
-    has_hung_up: bool,
+    has_disconnected: bool,
 }
 
 impl Hold {
     /// Records that a response which restarts the client's session timer is sent at `now` or later.
-    pub(super) const fn session_begins(&mut self, now: Timestamp) {
+    pub(super) const fn record_session_start(&mut self, now: Timestamp) {
         self.since = Some(now);
     }
 }
@@ -65,7 +65,7 @@ impl ClassicGroup {
     }
 
     /// Releases a held heartbeat that has timed out.
-    pub(super) fn hold_is_over(&mut self, context: &mut GroupContext<'_>, id: &str) {
+    pub(super) fn expire_hold(&mut self, context: &mut GroupContext<'_>, id: &str) {
         self.release(context, id, |_| true);
     }
 
@@ -89,7 +89,7 @@ impl ClassicGroup {
             return false;
         }
         member.hold.ticket = None;
-        member.hold.has_hung_up = true;
+        member.hold.has_disconnected = true;
         self.deadlines.cancel(&Timer::Heartbeat(id.to_owned()));
         true
     }
@@ -123,11 +123,13 @@ impl ClassicGroup {
             return context.fail(ticket, ErrorCode::UnknownMemberId);
         };
         let before = member.hold.since.replace(context.now);
-        let may_wait =
-            is_stable && request.can_wait && member.instance.is_none() && !member.hold.has_hung_up;
+        let may_wait = is_stable
+            && request.can_wait
+            && member.instance.is_none()
+            && !member.hold.has_disconnected;
         let until = before.filter(|_| may_wait).map(|before| {
-            let (share, of) = SHARE_OF_SESSION;
-            let by_session = i64::from(member.session_timeout_ms) * share / of;
+            let (share, denominator) = SESSION_FRACTION;
+            let by_session = i64::from(member.session_timeout_ms) * share / denominator;
             let by_setting = i64::from(context.settings.heartbeat_hold_max_ms);
             after(before, by_session).min(after(context.now, by_setting))
         });
@@ -146,12 +148,12 @@ impl ClassicGroup {
         &mut self,
         context: &mut GroupContext<'_>,
         id: &str,
-        is_meant: impl FnOnce(&Option<Ticket>) -> bool,
+        is_selected: impl FnOnce(&Option<Ticket>) -> bool,
     ) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        if is_meant(&member.hold.ticket)
+        if is_selected(&member.hold.ticket)
             && let Some(ticket) = member.hold.ticket.take()
         {
             self.waiting.remove(&ticket);

@@ -16,16 +16,16 @@ impl ClassicGroup {
         client: Client,
         request: JoinGroup,
     ) {
-        let result = if !self.has_room_for(&request, context.settings.max_size) {
+        let result = if !self.has_capacity_for(&request, context.settings.max_size) {
             self.reject(context, &request.member);
             Err(ErrorCode::GroupMaxSizeReached)
-        } else if !self.can_agree(&request) {
+        } else if !self.has_common_protocol(&request) {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if request.member.is_empty() {
             self.join_as_new_member(context, ticket, client, &request);
             Ok(())
         } else if self.pending.contains(&request.member) {
-            self.join_as_promised(context, ticket, client, &request)
+            self.join_as_pending_member(context, ticket, client, &request)
         } else {
             self.rejoin(context, ticket, client, &request)
         };
@@ -36,7 +36,7 @@ impl ClassicGroup {
 
     /// Pending members count towards the limit. A client that requests ids and disappears occupies
     /// them for at most one session timeout.
-    fn has_room_for(&self, request: &JoinGroup, max_size: u32) -> bool {
+    fn has_capacity_for(&self, request: &JoinGroup, max_size: u32) -> bool {
         let max_size = usize::try_from(max_size).unwrap_or(usize::MAX);
         let member = self.members.get(&request.member);
         if matches!(self.state, State::Preparing(_)) && self.members.len() > max_size {
@@ -44,10 +44,10 @@ impl ClassicGroup {
             return self.joining < max_size
                 || member.is_some_and(|member| member.joining.is_some());
         }
-        let replaces = |instance: &String| self.instances.contains_key(instance);
+        let is_replacement = |instance: &String| self.instances.contains_key(instance);
         member.is_some()
             || self.pending.contains(&request.member)
-            || request.instance.as_ref().is_some_and(replaces)
+            || request.instance.as_ref().is_some_and(is_replacement)
             || self.members.len() + self.pending.len() < max_size
     }
 
@@ -59,7 +59,7 @@ impl ClassicGroup {
     }
 
     /// Returns whether the joining member has a protocol in common with all members.
-    fn can_agree(&self, request: &JoinGroup) -> bool {
+    fn has_common_protocol(&self, request: &JoinGroup) -> bool {
         if self.members.is_empty() {
             return true;
         }
@@ -78,28 +78,28 @@ impl ClassicGroup {
     ) {
         match &request.instance {
             Some(instance) => {
-                let id = context.ids.named(instance);
+                let id = context.ids.with_prefix(instance);
                 match self.instances.get(instance).cloned() {
                     Some(old) => self.replace_static(context, ticket, client, request, &old, id),
                     None => self.add(context, ticket, client, request, id),
                 }
             }
             None if request.needs_member_id => {
-                let id = context.ids.named(&client.id);
+                let id = context.ids.with_prefix(&client.id);
                 self.pending.insert(id.clone());
                 let due = after(context.now, request.session_timeout_ms.into());
                 self.deadlines.set(Timer::Session(id.clone()), due);
                 context.respond_when_durable(ticket, Response::MemberIdRequired { member: id });
             }
             None => {
-                let id = context.ids.named(&client.id);
+                let id = context.ids.with_prefix(&client.id);
                 self.add(context, ticket, client, request, id);
             }
         }
     }
 
     /// Handles a pending member that rejoins with its assigned id.
-    fn join_as_promised(
+    fn join_as_pending_member(
         &mut self,
         context: &mut GroupContext<'_>,
         ticket: Ticket,
@@ -126,18 +126,18 @@ impl ClassicGroup {
     ) -> Result<(), ErrorCode> {
         self.check_member(&request.member, request.instance.as_deref())?;
         let is_leader = self.leader.as_ref() == Some(&request.member);
-        let same = self
+        let is_unchanged = self
             .members
             .get(&request.member)
             .is_some_and(|member| member.protocols == request.protocols);
         match self.state {
             State::Empty => return Err(ErrorCode::UnknownMemberId),
             // The previous join response may have been lost.
-            State::Completing if same => {
+            State::Completing if is_unchanged => {
                 self.respond_with_current(context, ticket, &request.member)
             }
             // A leader that rejoins requests a rebalance, because it has seen the topics change.
-            State::Stable if same && !is_leader => {
+            State::Stable if is_unchanged && !is_leader => {
                 self.respond_with_current(context, ticket, &request.member);
             }
             State::Preparing(_) | State::Completing | State::Stable => {
@@ -161,7 +161,7 @@ impl ClassicGroup {
             self.protocol_type = Some(request.protocol_type.clone());
         }
         self.insert_member(id.clone(), Member::new(client, request));
-        if let State::Preparing(Preparing::First { has_grown, .. }) = &mut self.state {
+        if let State::Preparing(Preparing::Initial { has_grown, .. }) = &mut self.state {
             *has_grown = true;
         }
         self.await_join(context, &id, ticket);
@@ -177,12 +177,12 @@ impl ClassicGroup {
     ) {
         self.touch(context.now, id);
         if let Some(member) = self.members.get_mut(id) {
-            member.hold.session_begins(context.now);
+            member.hold.record_session_start(context.now);
         }
-        context.respond_when_durable(ticket, Response::Joined(self.joined(id)));
+        context.respond_when_durable(ticket, Response::Joined(self.join_response(id)));
     }
 
-    pub(super) fn joined(&self, id: &str) -> JoinedGroup {
+    pub(super) fn join_response(&self, id: &str) -> JoinedGroup {
         let leader = self.leader.clone().unwrap_or_default();
         let members = match leader == id {
             true => self.joined_members(),
@@ -232,10 +232,10 @@ impl ClassicGroup {
         for (protocol, _) in &request.protocols {
             *self.supported.entry(protocol.clone()).or_default() += 1;
         }
-        self.unsupport(&before);
+        self.remove_protocol_support(&before);
     }
 
-    pub(super) fn unsupport(&mut self, protocols: &[(String, bytes::Bytes)]) {
+    pub(super) fn remove_protocol_support(&mut self, protocols: &[(String, bytes::Bytes)]) {
         for (protocol, _) in protocols {
             if let Some(count) = self.supported.get_mut(protocol) {
                 *count -= 1;

@@ -48,7 +48,7 @@ impl Member {
     }
 
     /// Clears all pending requests.
-    pub(super) const fn forget_tickets(&mut self) {
+    pub(super) const fn clear_tickets(&mut self) {
         (self.joining, self.syncing, self.hold.ticket) = (None, None, None);
     }
 
@@ -68,7 +68,7 @@ impl Member {
 
     /// Returns whether `metadata` has the same subscription. Owned partitions are ignored because
     /// they change from join to join.
-    pub(super) fn wants_the_same(&self, protocol: Option<&str>, metadata: &Bytes) -> bool {
+    pub(super) fn has_same_subscription(&self, protocol: Option<&str>, metadata: &Bytes) -> bool {
         let before = self.metadata(protocol);
         let topics = |blob: &Bytes| {
             let mut topics = ConsumerProtocolSubscription::decode(blob).ok()?.topics;

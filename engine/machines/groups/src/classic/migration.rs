@@ -8,21 +8,22 @@ use millrace_model::ErrorCode;
 use super::hold::Hold;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State};
 use crate::consumer::{
-    ClassicMemberPlain, ClassicPlain, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, ExportedClassicGroup,
+    ExportedClassicMember,
 };
 use crate::context::GroupContext;
 
 impl ClassicGroup {
     /// Exports the group for an upgrade. Each member gets its last assignment plus the partitions
     /// it owned when it joined, because it may not yet know that the leader revoked them.
-    pub(crate) fn plain(&self) -> ClassicPlain {
+    pub(crate) fn export(&self) -> ExportedClassicGroup {
         let in_use = self.protocol.as_deref();
-        ClassicPlain {
+        ExportedClassicGroup {
             generation: self.generation,
             members: self
                 .members
                 .iter()
-                .map(|(id, member)| member.plain(id, in_use))
+                .map(|(id, member)| member.export(id, in_use))
                 .collect(),
         }
     }
@@ -30,9 +31,9 @@ impl ClassicGroup {
     /// Creates a group that was downgraded from the consumer protocol. It must rebalance because
     /// the partitions of the departed member are unassigned. Its record has no leader, so that a
     /// restarted coordinator also rebalances.
-    pub(crate) fn from_plain(
+    pub(crate) fn from_exported(
         name: &str,
-        plain: ClassicPlain,
+        plain: ExportedClassicGroup,
         context: &mut GroupContext<'_>,
     ) -> Self {
         let mut group = Self::new(name, context.now);
@@ -75,33 +76,33 @@ impl ClassicGroup {
 
 impl Member {
     /// Exports the member, with the protocol in use listed first.
-    fn plain(&self, id: &str, in_use: Option<&str>) -> ClassicMemberPlain {
+    fn export(&self, id: &str, in_use: Option<&str>) -> ExportedClassicMember {
         let mut protocols = self.protocols.clone();
         protocols.sort_by_key(|(name, _)| Some(name.as_str()) != in_use);
-        ClassicMemberPlain {
+        ExportedClassicMember {
             member: id.to_owned(),
             instance: self.instance.clone(),
             client: self.client.clone(),
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             session_timeout_ms: self.session_timeout_ms,
             protocols,
-            assignment: self.may_read(in_use),
+            assignment: self.assigned_or_owned(in_use),
         }
     }
 
     /// Returns the union of the assignment and the owned partitions. If either cannot be decoded,
     /// returns the assignment unchanged.
-    fn may_read(&self, in_use: Option<&str>) -> Bytes {
+    fn assigned_or_owned(&self, in_use: Option<&str>) -> Bytes {
         let subscription = ConsumerProtocolSubscription::decode(&self.metadata(in_use));
         let assigned = ConsumerProtocolAssignment::decode(&self.assignment);
         let (Ok(subscription), Ok(assigned)) = (subscription, assigned) else {
             return self.assignment.clone();
         };
-        let mut all: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
+        let mut by_topic: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
         for (topic, partitions) in subscription.owned.into_iter().chain(assigned.partitions) {
-            all.entry(topic).or_default().extend(partitions);
+            by_topic.entry(topic).or_default().extend(partitions);
         }
-        let partitions = all.into_iter();
+        let partitions = by_topic.into_iter();
         let union = ConsumerProtocolAssignment {
             version: subscription.version,
             partitions: partitions

@@ -23,7 +23,7 @@ mod leave;
 mod member;
 mod migration;
 mod rebalance;
-mod statics;
+mod static_members;
 mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,14 +82,14 @@ enum State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Preparing {
     /// The initial rebalance of an empty group, which waits briefly for more members.
-    First {
+    Initial {
         /// The time left for further delays after the current one.
         remaining_ms: i64,
         /// Whether a member joined during the current delay.
         has_grown: bool,
     },
     /// A rebalance that waits for the existing members to rejoin.
-    Again,
+    Rejoin,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,10 +130,10 @@ impl ClassicGroup {
     pub(crate) fn tick(&mut self, context: &mut GroupContext<'_>) {
         while let Some(timer) = self.deadlines.pop_due(context.now) {
             match timer {
-                Timer::Joins => self.joins_are_over(context),
-                Timer::Syncs => self.syncs_are_over(context),
-                Timer::Session(member) => self.session_is_over(context, &member),
-                Timer::Heartbeat(member) => self.hold_is_over(context, &member),
+                Timer::Joins => self.handle_join_timeout(context),
+                Timer::Syncs => self.handle_sync_timeout(context),
+                Timer::Session(member) => self.handle_session_timeout(context, &member),
+                Timer::Heartbeat(member) => self.expire_hold(context, &member),
             }
         }
     }
@@ -202,7 +202,7 @@ impl ClassicGroup {
     }
 
     /// Returns whether the group has no state to keep, apart from offsets.
-    pub(crate) fn is_vacuous(&self) -> bool {
+    pub(crate) fn has_no_state(&self) -> bool {
         self.is_empty() && self.written.is_none()
     }
 
@@ -287,12 +287,12 @@ impl ClassicGroup {
     }
 
     /// Cancels the member's timers.
-    fn forget_timers(&mut self, id: &str) {
+    fn cancel_timers(&mut self, id: &str) {
         self.deadlines.cancel(&Timer::Session(id.to_owned()));
         self.deadlines.cancel(&Timer::Heartbeat(id.to_owned()));
     }
 
-    fn enter(&mut self, state: State, now: Timestamp) {
+    fn transition_to(&mut self, state: State, now: Timestamp) {
         self.state = state;
         self.since = now;
     }

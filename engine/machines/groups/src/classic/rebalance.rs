@@ -11,7 +11,7 @@ use crate::context::GroupContext;
 use crate::deadlines::after;
 
 /// Minimum rebalance timeout. A zero timeout would expire within the tick that set it.
-const MIN_WAIT_MS: i32 = 1;
+const MIN_REBALANCE_TIMEOUT_MS: i32 = 1;
 /// Minimum wait while only absent static members remain. The wait repeats until their sessions
 /// expire, for up to half an hour, so it must not spin.
 const MIN_WAIT_FOR_ABSENT_MS: i64 = 1_000;
@@ -22,7 +22,7 @@ impl ClassicGroup {
     pub(super) fn rebalance(&mut self, context: &mut GroupContext<'_>) {
         match self.state {
             State::Preparing(_) => self.complete_if_all_joined(context),
-            State::Empty => self.begin_first(context),
+            State::Empty => self.begin_initial_rebalance(context),
             State::Completing | State::Stable => self.restart_rebalance(context),
         }
     }
@@ -37,9 +37,9 @@ impl ClassicGroup {
     }
 
     /// Handles the join timeout. The initial delay is extended while members keep arriving.
-    pub(super) fn joins_are_over(&mut self, context: &mut GroupContext<'_>) {
+    pub(super) fn handle_join_timeout(&mut self, context: &mut GroupContext<'_>) {
         match &mut self.state {
-            State::Preparing(Preparing::First {
+            State::Preparing(Preparing::Initial {
                 remaining_ms,
                 has_grown,
             }) if *has_grown && *remaining_ms > 0 => {
@@ -57,7 +57,7 @@ impl ClassicGroup {
 
     /// Handles the sync timeout. Members that have not synced are not consuming, so they are
     /// removed and their partitions reassigned.
-    pub(super) fn syncs_are_over(&mut self, context: &mut GroupContext<'_>) {
+    pub(super) fn handle_sync_timeout(&mut self, context: &mut GroupContext<'_>) {
         let unsynced = std::mem::take(&mut self.unsynced);
         for id in &unsynced {
             self.remove_member(context, id, ErrorCode::UnknownMemberId);
@@ -67,7 +67,7 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn session_is_over(&mut self, context: &mut GroupContext<'_>, id: &str) {
+    pub(super) fn handle_session_timeout(&mut self, context: &mut GroupContext<'_>, id: &str) {
         if self.pending.remove(id) {
             self.complete_if_all_joined(context);
         } else {
@@ -83,12 +83,12 @@ impl ClassicGroup {
         id: &str,
         reason: ErrorCode,
     ) {
-        self.forget_timers(id);
+        self.cancel_timers(id);
         self.unsynced.remove(id);
         let Some(member) = self.members.remove(id) else {
             return;
         };
-        self.unsupport(&member.protocols);
+        self.remove_protocol_support(&member.protocols);
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
         }
@@ -104,11 +104,11 @@ impl ClassicGroup {
         }
     }
 
-    fn begin_first(&mut self, context: &mut GroupContext<'_>) {
+    fn begin_initial_rebalance(&mut self, context: &mut GroupContext<'_>) {
         let delay_ms = i64::from(context.settings.initial_rebalance_delay_ms);
         let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
-        self.enter(
-            State::Preparing(Preparing::First {
+        self.transition_to(
+            State::Preparing(Preparing::Initial {
                 remaining_ms,
                 has_grown: false,
             }),
@@ -129,7 +129,7 @@ impl ClassicGroup {
             State::Completing => self.fail_pending_syncs(context),
             _ => self.fail_waiting_heartbeats(context),
         }
-        self.enter(State::Preparing(Preparing::Again), context.now);
+        self.transition_to(State::Preparing(Preparing::Rejoin), context.now);
         let due = after(context.now, self.rebalance_timeout_ms());
         self.deadlines.set(Timer::Joins, due);
         self.complete_if_all_joined(context);
@@ -137,7 +137,7 @@ impl ClassicGroup {
 
     /// Completes the join phase if all members, including pending ones, have joined.
     pub(super) fn complete_if_all_joined(&mut self, context: &mut GroupContext<'_>) {
-        if self.state == State::Preparing(Preparing::Again)
+        if self.state == State::Preparing(Preparing::Rejoin)
             && self.joining == self.members.len()
             && self.pending.is_empty()
         {
@@ -164,7 +164,7 @@ impl ClassicGroup {
             self.begin_generation(context);
         } else {
             // Only absent static members remain, and none of them can lead.
-            self.enter(State::Preparing(Preparing::Again), context.now);
+            self.transition_to(State::Preparing(Preparing::Rejoin), context.now);
             let wait_ms = self.rebalance_timeout_ms().max(MIN_WAIT_FOR_ABSENT_MS);
             self.deadlines
                 .set(Timer::Joins, after(context.now, wait_ms));
@@ -172,7 +172,7 @@ impl ClassicGroup {
     }
 
     fn become_empty(&mut self, context: &mut GroupContext<'_>) {
-        self.enter(State::Empty, context.now);
+        self.transition_to(State::Empty, context.now);
         self.protocol = None;
         self.leader = None;
         if self.generation == 0 && self.written.is_none() {
@@ -187,7 +187,7 @@ impl ClassicGroup {
     fn begin_generation(&mut self, context: &mut GroupContext<'_>) {
         self.generation = next_generation(self.generation);
         self.protocol = self.choose_protocol();
-        self.enter(State::Completing, context.now);
+        self.transition_to(State::Completing, context.now);
         self.joining = 0;
         self.unsynced = self.members.keys().cloned().collect();
         let due = after(context.now, self.rebalance_timeout_ms());
@@ -232,16 +232,16 @@ impl ClassicGroup {
 
     /// Fails all pending syncs, so that the members rejoin.
     fn fail_pending_syncs(&mut self, context: &mut GroupContext<'_>) {
-        let mut given_up = Vec::new();
+        let mut failed_members = Vec::new();
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.syncing.take() {
                 self.waiting.remove(&ticket);
                 context
                     .respond_when_durable(ticket, Response::failed(ErrorCode::RebalanceInProgress));
-                given_up.push(id.clone());
+                failed_members.push(id.clone());
             }
         }
-        for id in given_up {
+        for id in failed_members {
             self.touch(context.now, &id);
         }
     }
@@ -249,8 +249,11 @@ impl ClassicGroup {
     /// Returns the longest rebalance timeout of any member, so that every member can finish
     /// processing.
     fn rebalance_timeout_ms(&self) -> i64 {
-        let longest = self.members.values().map(|m| m.rebalance_timeout_ms).max();
-        longest.unwrap_or(0).max(MIN_WAIT_MS).into()
+        let max_timeout_ms = self.members.values().map(|m| m.rebalance_timeout_ms).max();
+        max_timeout_ms
+            .unwrap_or(0)
+            .max(MIN_REBALANCE_TIMEOUT_MS)
+            .into()
     }
 }
 

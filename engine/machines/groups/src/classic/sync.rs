@@ -29,8 +29,9 @@ impl ClassicGroup {
     ) -> Result<(), ErrorCode> {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        let differs =
-            |declared: &Option<String>, is: &Option<String>| declared.is_some() && declared != is;
+        let differs = |declared: &Option<String>, actual: &Option<String>| {
+            declared.is_some() && declared != actual
+        };
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol)
         {
@@ -86,7 +87,7 @@ impl ClassicGroup {
         if !self.can_be_written(context) {
             return self.reject_assignment(context);
         }
-        self.enter(State::Stable, context.now);
+        self.transition_to(State::Stable, context.now);
         self.write(context);
         let waiting: Vec<(String, Ticket)> = self
             .members

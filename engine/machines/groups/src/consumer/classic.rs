@@ -8,7 +8,9 @@ use bytes::Bytes;
 use millrace_model::ErrorCode;
 
 use super::describe::PROTOCOL_TYPE;
-use super::heartbeat::{Admission, Arrival, fenced_instance, unknown, unknown_instance};
+use super::heartbeat::{
+    Admission, ValidatedHeartbeat, fenced_instance, unknown_instance, unknown_member,
+};
 use super::limits::MAX_ID_LEN;
 use super::member::empty_metadata;
 use super::timers::TimerKind;
@@ -43,13 +45,13 @@ impl ConsumerGroup {
         let admission = self.admit_classic(context, id, request)?;
         self.check_protocols(request, &admission)?;
         let metadata = request.protocols.first().map(|(_, metadata)| metadata);
-        let metadata =
-            metadata.ok_or_else(|| inconsistent("a consumer must list at least one assignor"))?;
+        let metadata = metadata
+            .ok_or_else(|| inconsistent_protocol("a consumer must list at least one assignor"))?;
         let subscription = ConsumerProtocolSubscription::decode(metadata)
-            .map_err(|error| inconsistent(&error.to_string()))?;
-        if admission == Admission::Joins && !is_new && !subscription.owned.is_empty() {
+            .map_err(|error| inconsistent_protocol(&error.to_string()))?;
+        if admission == Admission::New && !is_new && !subscription.owned.is_empty() {
             // The member was removed without noticing, and its partitions may have been reassigned.
-            return Err(unknown(id));
+            return Err(unknown_member(id));
         }
         if is_new && request.needs_member_id && request.instance.is_none() {
             return Ok(Outcome {
@@ -60,9 +62,9 @@ impl ConsumerGroup {
             });
         }
         let before = self.arriving(id, &admission);
-        let details = described(before, client, request, &subscription);
+        let details = member_details(before, client, request, &subscription);
         let mut records = Vec::new();
-        let arrival = Arrival {
+        let arrival = ValidatedHeartbeat {
             member: id.to_owned(),
             admission,
             details,
@@ -99,16 +101,16 @@ impl ConsumerGroup {
         let id = self.identify(&request.member, request.instance.as_deref())?;
         let (member, classic) = self.classic(&id, request.generation)?;
         let protocol = classic.protocols.first();
-        let named = |sent: &Option<String>, ours: Option<&str>| {
-            sent.as_deref().is_none_or(|sent| Some(sent) == ours)
+        let is_consistent = |sent: &Option<String>, expected: Option<&str>| {
+            sent.as_deref().is_none_or(|sent| Some(sent) == expected)
         };
-        if !named(&request.protocol_type, Some(PROTOCOL_TYPE))
-            || !named(
+        if !is_consistent(&request.protocol_type, Some(PROTOCOL_TYPE))
+            || !is_consistent(
                 &request.protocol_name,
                 protocol.map(|(name, _)| name.as_str()),
             )
         {
-            return Err(inconsistent(
+            return Err(inconsistent_protocol(
                 "the protocol does not match the JoinGroup response",
             ));
         }
@@ -200,37 +202,37 @@ impl ConsumerGroup {
         let is_new = request.member.is_empty();
         if let Some(instance) = &request.instance {
             match self.instances.get(instance) {
-                Some(holder) if is_new => return Ok(Admission::TakesOver(holder.clone())),
+                Some(holder) if is_new => return Ok(Admission::Replacement(holder.clone())),
                 Some(holder) if holder != id => return Err(fenced_instance(instance)),
                 None if !is_new => return Err(unknown_instance(instance)),
                 _ => {}
             }
         }
         match self.members.contains_key(id) {
-            true => Ok(Admission::Stays),
-            false => self.check_room(context).map(|()| Admission::Joins),
+            true => Ok(Admission::Existing),
+            false => self.check_room(context).map(|()| Admission::New),
         }
     }
 
     /// Checks that all classic members share an assignor, which a later downgrade requires.
     fn check_protocols(&self, request: &JoinGroup, admission: &Admission) -> Result<(), Failure> {
         let replaced = match admission {
-            Admission::TakesOver(old) => Some(old.as_str()),
-            Admission::Stays => Some(request.member.as_str()),
-            Admission::Joins => None,
+            Admission::Replacement(old) => Some(old.as_str()),
+            Admission::Existing => Some(request.member.as_str()),
+            Admission::New => None,
         };
         let others = || {
             let others = self.members.iter();
             let others = others.filter(|(id, _)| Some(id.as_str()) != replaced);
             others.filter_map(|(_, member)| member.details.classic.as_ref())
         };
-        let has = |classic: &ClassicWithinConsumer, name: &String| {
+        let supports = |classic: &ClassicWithinConsumer, name: &String| {
             classic.protocols.iter().any(|(other, _)| other == name)
         };
-        let common = |(name, _): &(String, Bytes)| others().all(|classic| has(classic, name));
+        let common = |(name, _): &(String, Bytes)| others().all(|classic| supports(classic, name));
         match request.protocol_type == PROTOCOL_TYPE && request.protocols.iter().any(common) {
             true => Ok(()),
-            false => Err(inconsistent(
+            false => Err(inconsistent_protocol(
                 "the member's protocol type or assignors are incompatible with the group's classic members",
             )),
         }
@@ -242,7 +244,7 @@ impl ConsumerGroup {
         id: &str,
         generation: i32,
     ) -> Result<(&Member, &ClassicWithinConsumer), Failure> {
-        let member = self.members.get(id).ok_or_else(|| unknown(id))?;
+        let member = self.members.get(id).ok_or_else(|| unknown_member(id))?;
         let Some(classic) = &member.details.classic else {
             return Err(failure(
                 ErrorCode::UnknownMemberId,
@@ -266,7 +268,7 @@ impl ConsumerGroup {
         let missing = target.difference(&member.current.assigned);
         missing
             .iter()
-            .any(|(topic, partition)| self.held(topic, partition) > 0)
+            .any(|(topic, partition)| self.owner_count(topic, partition) > 0)
     }
 
     /// Gives a member that must rejoin its rebalance timeout to do so.
@@ -288,11 +290,11 @@ impl ConsumerGroup {
     }
 }
 
-fn inconsistent(reason: &str) -> Failure {
+fn inconsistent_protocol(reason: &str) -> Failure {
     failure(ErrorCode::InconsistentGroupProtocol, reason)
 }
 
-fn described(
+fn member_details(
     before: Option<&Member>,
     client: &Client,
     request: &JoinGroup,
@@ -327,7 +329,7 @@ pub(super) fn assignment_blob(member: &Member, topics: &TopicsImage) -> Bytes {
     let version = metadata
         .and_then(|(_, blob)| ConsumerProtocolSubscription::decode(blob).ok())
         .map_or(0, |subscription| subscription.version);
-    let named = member
+    let by_name = member
         .current
         .assigned
         .by_topic()
@@ -339,17 +341,17 @@ pub(super) fn assignment_blob(member: &Member, topics: &TopicsImage) -> Bytes {
         });
     let assignment = ConsumerProtocolAssignment {
         version,
-        partitions: named.collect(),
+        partitions: by_name.collect(),
     };
     assignment.encode()
 }
 
 /// Converts topic names to ids and drops partitions that do not exist.
-pub(super) fn by_id(named: &[(String, Vec<u32>)], topics: &TopicsImage) -> Partitions {
-    let known = named
+pub(super) fn by_id(by_name: &[(String, Vec<u32>)], topics: &TopicsImage) -> Partitions {
+    let resolved = by_name
         .iter()
         .filter_map(|(name, partitions)| Some((topics.by_name.get(name)?, partitions)));
-    known
+    resolved
         .flat_map(|(topic, partitions)| {
             let existing = partitions
                 .iter()

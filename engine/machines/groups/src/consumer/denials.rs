@@ -48,8 +48,8 @@ impl Denials {
     }
 
     fn set(&mut self, member: &str, identity: Option<Identity>, topics: BTreeSet<String>) {
-        let mut known = self.members.values().map(|member| &member.topics);
-        let shared = known.find(|known| ***known == topics).cloned();
+        let mut existing = self.members.values().map(|member| &member.topics);
+        let shared = existing.find(|existing| ***existing == topics).cloned();
         let topics = shared.unwrap_or_else(|| Arc::new(topics));
         let denials = MemberDenials { identity, topics };
         self.members.insert(member.to_owned(), denials);
@@ -63,7 +63,7 @@ impl Denials {
     }
 
     /// Returns the members to which ACLs apply.
-    fn restricted(&self) -> Vec<(String, Identity)> {
+    fn restricted_members(&self) -> Vec<(String, Identity)> {
         let members = self.members.iter();
         members
             .filter_map(|(id, member)| Some((id.clone(), member.identity.clone()?)))
@@ -86,7 +86,7 @@ impl ConsumerGroup {
         let (identity, acls) = permissions.map(|it| (it.identity, it.acls)).unzip();
         let acls_matter = acls.is_some_and(|acls| self.apply_acls(acls));
         let member_matters = match self.denials.members.get(id) {
-            Some(known) if known.identity == identity => false,
+            Some(existing) if existing.identity == identity => false,
             Some(_) => self.evaluate_member(id, identity),
             None => {
                 self.evaluate_member(id, identity);
@@ -98,14 +98,14 @@ impl ConsumerGroup {
 
     /// Extends the denials when an expression is about to match `matches`.
     pub(super) fn deny_new_matches(&mut self, expression: &str, matches: &[String]) {
-        let restricted = self.denials.restricted();
-        let Some(known) = self.regexes.get(expression) else {
+        let restricted = self.denials.restricted_members();
+        let Some(resolved) = self.regexes.get(expression) else {
             return;
         };
         if restricted.is_empty() {
             return;
         }
-        let is_new = |name: &&String| known.topics.binary_search(name).is_err();
+        let is_new = |name: &&String| resolved.topics.binary_search(name).is_err();
         let new: Vec<String> = matches.iter().filter(is_new).cloned().collect();
         for (id, identity) in restricted {
             if self.members[&id].details.subscribed_regex.as_deref() != Some(expression) {
@@ -124,13 +124,13 @@ impl ConsumerGroup {
 
     /// Returns whether these ACLs change the topics of any member.
     fn apply_acls(&mut self, acls: Arc<dyn TopicAcls>) -> bool {
-        let known = self.denials.acls.as_ref();
-        if known.is_some_and(|known| known.is_same(&*acls)) {
+        let current_acls = self.denials.acls.as_ref();
+        if current_acls.is_some_and(|current_acls| current_acls.is_same(&*acls)) {
             return false;
         }
         self.denials.acls = Some(acls);
         let mut has_changed = false;
-        for (id, identity) in self.denials.restricted() {
+        for (id, identity) in self.denials.restricted_members() {
             has_changed |= self.evaluate_member(&id, Some(identity));
         }
         has_changed
@@ -155,10 +155,10 @@ impl ConsumerGroup {
         let permitted: BTreeSet<TopicId> = names
             .filter_map(|name| Some(topics.by_name.get(name)?.id))
             .collect();
-        let own = self.targets.get(id).into_iter();
-        let mut own = own.flat_map(|target| target.iter());
-        let all = self.targets.values().flat_map(|target| target.iter());
-        let assigned: BTreeSet<TopicId> = all.map(|(topic, _)| topic).collect();
-        own.all(|(topic, _)| permitted.contains(&topic)) && permitted.is_subset(&assigned)
+        let member_target = self.targets.get(id).into_iter();
+        let mut member_target = member_target.flat_map(|target| target.iter());
+        let all_targets = self.targets.values().flat_map(|target| target.iter());
+        let assigned: BTreeSet<TopicId> = all_targets.map(|(topic, _)| topic).collect();
+        member_target.all(|(topic, _)| permitted.contains(&topic)) && permitted.is_subset(&assigned)
     }
 }

@@ -30,8 +30,8 @@ impl ConsumerGroup {
     }
 
     fn describe_one(&self, id: &str, member: &Member, topics: &TopicsImage) -> DescribedMember {
-        let nothing = Partitions::new();
-        let target = self.targets.get(id).unwrap_or(&nothing);
+        let empty = Partitions::new();
+        let target = self.targets.get(id).unwrap_or(&empty);
         let details = member.details.clone();
         DescribedMember {
             member: id.to_owned(),
@@ -45,20 +45,20 @@ impl ConsumerGroup {
             subscribed_topics: details.subscribed_topics,
             subscribed_regex: details.subscribed_regex,
             consumer: Some(ConsumerAssignment {
-                current: named(&member.current.assigned, topics),
-                target: named(target, topics),
+                current: with_topic_names(&member.current.assigned, topics),
+                target: with_topic_names(target, topics),
             }),
         }
     }
 }
 
-fn named(
+fn with_topic_names(
     partitions: &Partitions,
     topics: &TopicsImage,
 ) -> Vec<(millrace_model::TopicId, String, Vec<u32>)> {
-    let named = partitions.by_topic().filter_map(|(topic, partitions)| {
+    let with_names = partitions.by_topic().filter_map(|(topic, partitions)| {
         let name = topics.by_id.get(&topic)?.clone();
         Some((topic, name, partitions.iter().copied().collect()))
     });
-    named.collect()
+    with_names.collect()
 }

@@ -29,10 +29,10 @@ pub struct ConsumerGroup {
     pub(super) instances: BTreeMap<String, String>,
     /// The number of owners of each partition. It exceeds one only if an upgraded classic group had
     /// overlapping ownership.
-    held: BTreeMap<TopicId, BTreeMap<u32, u32>>,
+    owner_counts: BTreeMap<TopicId, BTreeMap<u32, u32>>,
     /// The epoch since which each member has owned each of its partitions. After compaction this is
     /// an upper bound: the epoch of the member's last record.
-    given: BTreeMap<String, BTreeMap<(TopicId, u32), i32>>,
+    owned_since: BTreeMap<String, BTreeMap<(TopicId, u32), i32>>,
     pub(super) timers: Timers,
     pub(super) denials: Denials,
 }
@@ -59,7 +59,7 @@ impl ConsumerGroup {
             }
             GroupRecord::ConsumerMember { member, value, .. } => match value {
                 Some(value) => self.describe_member(member, value),
-                None => self.forget_member(member),
+                None => self.drop_member(member),
             },
             GroupRecord::TargetMember { member, value, .. } => match value {
                 Some(value) => {
@@ -96,7 +96,7 @@ impl ConsumerGroup {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             self.renew_session(context, &id);
-            self.watch_revocation(context, &id);
+            self.update_revocation_deadline(context, &id);
         }
     }
 
@@ -141,12 +141,12 @@ impl ConsumerGroup {
     /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> GroupState {
-        let reconciled = |member: &Member| member.current.is_reconciled_to(self.target_epoch);
+        let is_reconciled = |member: &Member| member.current.is_reconciled_to(self.target_epoch);
         if self.members.is_empty() {
             GroupState::Empty
         } else if self.epoch > self.target_epoch {
             GroupState::Assigning
-        } else if self.members.values().all(reconciled) {
+        } else if self.members.values().all(is_reconciled) {
             GroupState::Stable
         } else {
             GroupState::Reconciling
@@ -185,15 +185,16 @@ impl ConsumerGroup {
             .iter()
             .map(|(id, target)| self.target_record(id, target));
         let target_epoch = self.target_epoch_record(self.target_epoch);
-        let currents = self.members.iter();
-        let currents = currents.map(|(id, member)| self.current_record(id, &member.current));
+        let current_records = self.members.iter();
+        let current_records =
+            current_records.map(|(id, member)| self.current_record(id, &member.current));
         [epoch]
             .into_iter()
             .chain(regexes)
             .chain(members)
             .chain([target_epoch])
             .chain(targets)
-            .chain(currents)
+            .chain(current_records)
             .collect()
     }
 
@@ -254,7 +255,7 @@ impl ConsumerGroup {
             self.remove_member(id, records);
         }
         self.drop_unused_regexes(records);
-        self.raise_epoch(context.topics, records);
+        self.bump_epoch(context.topics, records);
         if self.members.is_empty() {
             let caught_up = self.target_epoch_record(self.epoch);
             self.write(records, caught_up);
@@ -278,8 +279,8 @@ impl ConsumerGroup {
         self.remove_member(old, records);
         let described = self.member_record(new, details);
         self.write(records, described);
-        let targeted = self.target_record(new, &target);
-        self.write(records, targeted);
+        let target_record = self.target_record(new, &target);
+        self.write(records, target_record);
         let moved = self.current_record(new, &current);
         self.write(records, moved);
     }
@@ -341,17 +342,17 @@ impl ConsumerGroup {
     }
 
     /// Returns the number of members that own a partition.
-    pub(super) fn held(&self, topic: TopicId, partition: u32) -> u32 {
-        let holders = self
-            .held
+    pub(super) fn owner_count(&self, topic: TopicId, partition: u32) -> u32 {
+        let owners = self
+            .owner_counts
             .get(&topic)
             .and_then(|topic| topic.get(&partition));
-        holders.copied().unwrap_or(0)
+        owners.copied().unwrap_or(0)
     }
 
     /// Returns the epoch since which a member has owned a partition, if it does.
-    pub(super) fn reads_since(&self, id: &str, partition: &(TopicId, u32)) -> Option<i32> {
-        self.given.get(id)?.get(partition).copied()
+    pub(super) fn owned_since(&self, id: &str, partition: &(TopicId, u32)) -> Option<i32> {
+        self.owned_since.get(id)?.get(partition).copied()
     }
 
     /// Restarts a member's session timer.
@@ -368,12 +369,12 @@ impl ConsumerGroup {
 
     /// Sets or clears the member's revocation deadline. It also applies to a classic member,
     /// however often it rejoins.
-    pub(super) fn watch_revocation(&mut self, context: &RequestContext<'_>, id: &str) {
+    pub(super) fn update_revocation_deadline(&mut self, context: &RequestContext<'_>, id: &str) {
         let Some(member) = self.members.get(id) else {
             return;
         };
-        let revokes = member.current.state == MemberState::UnrevokedPartitions;
-        if revokes && !member.is_away() {
+        let is_revoking = member.current.state == MemberState::UnrevokedPartitions;
+        if is_revoking && !member.has_left_temporarily() {
             let ms = i64::from(member.details.rebalance_timeout_ms);
             self.timers.set(id, TimerKind::Revoke, context.after(ms));
         } else {
@@ -386,16 +387,16 @@ impl ConsumerGroup {
         details.subscribed_topics.sort_unstable();
         details.subscribed_topics.dedup();
         details.subscribed_regex = details.subscribed_regex.filter(|regex| !regex.is_empty());
-        self.forget_instance(id);
+        self.remove_instance(id);
         if let Some(instance) = &details.instance {
             self.instances.insert(instance.clone(), id.to_owned());
         }
         self.members.entry(id.to_owned()).or_default().details = details;
     }
 
-    fn forget_member(&mut self, id: &str) {
-        self.forget_instance(id);
-        self.given.remove(id);
+    fn drop_member(&mut self, id: &str) {
+        self.remove_instance(id);
+        self.owned_since.remove(id);
         if let Some(member) = self.members.remove(id) {
             self.release(&member.current);
         }
@@ -404,7 +405,7 @@ impl ConsumerGroup {
     }
 
     /// Removes the member's instance id, unless another member has taken it over.
-    fn forget_instance(&mut self, id: &str) {
+    fn remove_instance(&mut self, id: &str) {
         let instance = self
             .members
             .get(id)
@@ -426,17 +427,17 @@ impl ConsumerGroup {
             .chain(current.pending_revocation.iter())
         {
             *self
-                .held
+                .owner_counts
                 .entry(topic)
                 .or_default()
                 .entry(partition)
                 .or_default() += 1;
         }
-        let given = self.given.entry(id.to_owned()).or_default();
+        let owned_since = self.owned_since.entry(id.to_owned()).or_default();
         let may_read = current.assigned.iter();
         let may_read = may_read.chain(current.pending_revocation.iter());
-        *given = may_read
-            .map(|it| (it, given.get(&it).copied().unwrap_or(current.epoch)))
+        *owned_since = may_read
+            .map(|it| (it, owned_since.get(&it).copied().unwrap_or(current.epoch)))
             .collect();
         let member = self.members.entry(id.to_owned()).or_default();
         let before = std::mem::replace(&mut member.current, current);
@@ -449,17 +450,17 @@ impl ConsumerGroup {
             .iter()
             .chain(current.pending_revocation.iter())
         {
-            let Some(holders) = self.held.get_mut(&topic) else {
+            let Some(owners) = self.owner_counts.get_mut(&topic) else {
                 continue;
             };
-            match holders.get_mut(&partition) {
+            match owners.get_mut(&partition) {
                 Some(count) if *count > 1 => *count -= 1,
                 _ => {
-                    holders.remove(&partition);
+                    owners.remove(&partition);
                 }
             }
-            if holders.is_empty() {
-                self.held.remove(&topic);
+            if owners.is_empty() {
+                self.owner_counts.remove(&topic);
             }
         }
     }

@@ -15,15 +15,15 @@ use crate::{Client, ConsumerHeartbeat, Failure, GroupRecord, Response, TopicPerm
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     /// The member is new.
-    Joins,
+    New,
     /// The member already exists.
-    Stays,
+    Existing,
     /// The member takes over the instance id of this member and replaces it.
-    TakesOver(String),
+    Replacement(String),
 }
 
 /// A validated join or heartbeat. Applying it cannot fail.
-pub(super) struct Arrival {
+pub(super) struct ValidatedHeartbeat {
     pub(super) member: String,
     pub(super) admission: Admission,
     pub(super) details: ConsumerMemberValue,
@@ -51,8 +51,8 @@ impl ConsumerGroup {
         request::check(request, context.settings)?;
         match request.member_epoch {
             LEAVE_EPOCH => self.leave(context, request),
-            LEAVE_STATIC_EPOCH => self.leave_for_a_while(context, request),
-            _ => self.stay(context, client, request, new_member),
+            LEAVE_STATIC_EPOCH => self.leave_temporarily(context, request),
+            _ => self.join_or_heartbeat(context, client, request, new_member),
         }
     }
 
@@ -75,7 +75,7 @@ impl ConsumerGroup {
         let current = self.members.get(member).map(|member| member.current.epoch);
         let is_earlier = epoch >= 0 && current.is_some_and(|current| epoch < current);
         let reads = |partition| {
-            self.reads_since(member, partition)
+            self.owned_since(member, partition)
                 .is_some_and(|it| it <= epoch)
         };
         if is_earlier && !partitions.is_empty() && partitions.iter().all(reads) {
@@ -96,7 +96,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn stay(
+    fn join_or_heartbeat(
         &mut self,
         context: &RequestContext<'_>,
         client: &Client,
@@ -110,10 +110,10 @@ impl ConsumerGroup {
         let owned = request.owned.as_deref().map(Partitions::from_list);
         let admission = self.admit(context, id, request, owned.as_ref())?;
         let before = self.arriving(id, &admission).cloned().unwrap_or_default();
-        let details = described(&before.details, client, request);
+        let details = merged_details(&before.details, client, request);
         let regex = self.resolve_new(&details, context)?;
         let mut records = Vec::new();
-        let arrival = Arrival {
+        let arrival = ValidatedHeartbeat {
             member: id.to_owned(),
             admission,
             details,
@@ -128,13 +128,13 @@ impl ConsumerGroup {
         }
         let current = &self.members[id].current;
         // A member that sends its previous epoch has missed a response.
-        let missed = request.member_epoch < before.current.epoch;
+        let has_missed_response = request.member_epoch < before.current.epoch;
         let has_changed = current.assigned != before.current.assigned;
         let response = Response::ConsumerHeartbeat {
             member: id.to_owned(),
             member_epoch: current.epoch,
             heartbeat_interval_ms: context.settings.consumer_heartbeat_interval_ms,
-            assignment: (request::is_full(request) || missed || has_changed)
+            assignment: (request::is_full(request) || has_missed_response || has_changed)
                 .then(|| current.assigned.to_list()),
         };
         Ok(Outcome { response, records })
@@ -145,10 +145,10 @@ impl ConsumerGroup {
     pub(super) fn admit_and_reconcile(
         &mut self,
         context: &RequestContext<'_>,
-        arrival: Arrival,
+        arrival: ValidatedHeartbeat,
         records: &mut Vec<GroupRecord>,
     ) {
-        let Arrival {
+        let ValidatedHeartbeat {
             member: id,
             admission,
             details,
@@ -157,7 +157,7 @@ impl ConsumerGroup {
             owned,
         } = arrival;
         let before = self.arriving(&id, &admission).map(|member| &member.details);
-        let resubscribes = before.is_none_or(|before| {
+        let has_new_subscription = before.is_none_or(|before| {
             before.subscribed_topics != details.subscribed_topics
                 || before.subscribed_regex != details.subscribed_regex
         });
@@ -165,26 +165,27 @@ impl ConsumerGroup {
         if let (Some(expression), Some(topics)) = (&details.subscribed_regex, regex) {
             self.write_regex(context, expression.clone(), topics, records);
         }
-        if let Admission::TakesOver(old) = &admission {
+        if let Admission::Replacement(old) = &admission {
             self.replace_member(old, &id, details, records);
         } else if changed {
             let record = self.member_record(&id, details);
             self.write(records, record);
         }
-        if resubscribes {
+        if has_new_subscription {
             self.drop_unused_regexes(records);
-            self.raise_epoch(context.topics, records);
+            self.bump_epoch(context.topics, records);
             self.denials.forget(&id);
         }
         let has_new_permissions = self.apply_permissions(&id, permissions, context.topics);
         if has_new_permissions && self.epoch <= self.target_epoch {
-            self.raise_epoch(context.topics, records);
+            self.bump_epoch(context.topics, records);
         }
         // The member's target may have topics that it must not get. A classic member would have to
         // join again to learn of a later assignment.
-        let is_outdated = (resubscribes || has_new_permissions) && self.targets.contains_key(&id);
+        let is_outdated =
+            (has_new_subscription || has_new_permissions) && self.targets.contains_key(&id);
         if is_outdated || self.members[&id].is_classic() || context.now >= self.next_assignment_at {
-            self.retarget(context, records);
+            self.update_target(context, records);
         }
         self.reconcile_member(context, &id, owned.as_ref(), records);
         self.renew_session(context, &id);
@@ -197,18 +198,18 @@ impl ConsumerGroup {
         owned: Option<&Partitions>,
         records: &mut Vec<GroupRecord>,
     ) {
-        let nothing = Partitions::new();
+        let empty = Partitions::new();
         let goal = reconcile::Goal {
             epoch: self.target_epoch,
-            target: self.targets.get(id).unwrap_or(&nothing),
+            target: self.targets.get(id).unwrap_or(&empty),
         };
         let current = &self.members[id].current;
-        let held = |topic, partition| self.held(topic, partition);
-        let next = reconcile::reconcile(current, goal, owned, held);
+        let owner_count = |topic, partition| self.owner_count(topic, partition);
+        let next = reconcile::reconcile(current, goal, owned, owner_count);
         if next != *current {
             let record = self.current_record(id, &next);
             self.write(records, record);
-            self.watch_revocation(context, id);
+            self.update_revocation_deadline(context, id);
         }
     }
 
@@ -224,22 +225,29 @@ impl ConsumerGroup {
             match self.instances.get(instance) {
                 None if !joins => return Err(unknown_instance(instance)),
                 Some(holder) if holder != id && !joins => return Err(fenced_instance(instance)),
-                Some(holder) if holder != id => return self.take_over(holder, id, instance),
+                Some(holder) if holder != id => {
+                    return self.admit_replacement(holder, id, instance);
+                }
                 _ => {}
             }
         }
         match self.members.get(id) {
             Some(member) => {
-                check_epoch(member, request.member_epoch, owned).map(|()| Admission::Stays)
+                check_epoch(member, request.member_epoch, owned).map(|()| Admission::Existing)
             }
-            None if joins => self.check_room(context).map(|()| Admission::Joins),
-            None => Err(unknown(id)),
+            None if joins => self.check_room(context).map(|()| Admission::New),
+            None => Err(unknown_member(id)),
         }
     }
 
-    fn take_over(&self, holder: &str, id: &str, instance: &str) -> Result<Admission, Failure> {
+    fn admit_replacement(
+        &self,
+        holder: &str,
+        id: &str,
+        instance: &str,
+    ) -> Result<Admission, Failure> {
         let member = &self.members[holder];
-        if !member.is_away() && !member.is_classic() {
+        if !member.has_left_temporarily() && !member.is_classic() {
             return Err(failure(
                 ErrorCode::UnreleasedInstanceId,
                 format!(
@@ -252,7 +260,7 @@ impl ConsumerGroup {
                 ErrorCode::InvalidRequest,
                 format!("member `{id}` already exists without instance id `{instance}`"),
             )),
-            false => Ok(Admission::TakesOver(holder.to_owned())),
+            false => Ok(Admission::Replacement(holder.to_owned())),
         }
     }
 
@@ -271,9 +279,9 @@ impl ConsumerGroup {
     /// Returns the existing state of the arriving member, if any.
     pub(super) fn arriving(&self, id: &str, admission: &Admission) -> Option<&Member> {
         match admission {
-            Admission::Joins => None,
-            Admission::Stays => self.members.get(id),
-            Admission::TakesOver(old) => self.members.get(old),
+            Admission::New => None,
+            Admission::Existing => self.members.get(id),
+            Admission::Replacement(old) => self.members.get(old),
         }
     }
 
@@ -285,30 +293,30 @@ impl ConsumerGroup {
         let id = self.identify(&request.member, request.instance.as_deref())?;
         let mut records = Vec::new();
         self.remove_members(context, &[id], &mut records);
-        Ok(left(request, records))
+        Ok(leave_outcome(request, records))
     }
 
     /// Handles a static member that leaves temporarily. Partitions pending revocation are released,
     /// and its assignment is kept until its session expires.
-    fn leave_for_a_while(
+    fn leave_temporarily(
         &mut self,
         context: &RequestContext<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<Outcome, Failure> {
         let id = self.identify(&request.member, request.instance.as_deref())?;
-        let away = Current {
+        let departed = Current {
             epoch: LEAVE_STATIC_EPOCH,
             pending_revocation: Partitions::new(),
             ..self.members[&id].current.clone()
         };
         let mut records = Vec::new();
-        let record = self.current_record(&id, &away);
+        let record = self.current_record(&id, &departed);
         self.write(&mut records, record);
-        self.watch_revocation(context, &id);
-        for duty in [TimerKind::Join, TimerKind::Sync] {
-            self.timers.clear(&id, duty);
+        self.update_revocation_deadline(context, &id);
+        for kind in [TimerKind::Join, TimerKind::Sync] {
+            self.timers.clear(&id, kind);
         }
-        Ok(left(request, records))
+        Ok(leave_outcome(request, records))
     }
 
     /// Validates a member id and, if given, its instance id. Returns the member id.
@@ -316,7 +324,7 @@ impl ConsumerGroup {
         let Some(instance) = instance else {
             return match self.members.contains_key(id) {
                 true => Ok(id.to_owned()),
-                false => Err(unknown(id)),
+                false => Err(unknown_member(id)),
             };
         };
         match self.instances.get(instance) {
@@ -327,7 +335,7 @@ impl ConsumerGroup {
     }
 
     fn check_current_epoch(&self, id: &str, epoch: i32) -> Result<(), Failure> {
-        let member = self.members.get(id).ok_or_else(|| unknown(id))?;
+        let member = self.members.get(id).ok_or_else(|| unknown_member(id))?;
         if epoch == member.current.epoch {
             return Ok(());
         }
@@ -352,8 +360,9 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
         assigned,
         ..
     } = &member.current;
-    let missed = epoch == *previous_epoch && owned.is_some_and(|owned| owned.is_subset(assigned));
-    match epoch == JOIN_EPOCH || epoch == *current || (epoch < *current && missed) {
+    let has_missed_response =
+        epoch == *previous_epoch && owned.is_some_and(|owned| owned.is_subset(assigned));
+    match epoch == JOIN_EPOCH || epoch == *current || (epoch < *current && has_missed_response) {
         true => Ok(()),
         false => Err(failure(
             ErrorCode::FencedMemberEpoch,
@@ -365,7 +374,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
 }
 
 /// Merges the request's fields into the member's previous metadata.
-fn described(
+fn merged_details(
     before: &ConsumerMemberValue,
     client: &Client,
     request: &ConsumerHeartbeat,
@@ -394,7 +403,7 @@ fn described(
     }
 }
 
-fn left(request: &ConsumerHeartbeat, records: Vec<GroupRecord>) -> Outcome {
+fn leave_outcome(request: &ConsumerHeartbeat, records: Vec<GroupRecord>) -> Outcome {
     let response = Response::ConsumerHeartbeat {
         member: request.member.clone(),
         member_epoch: request.member_epoch,
@@ -404,7 +413,7 @@ fn left(request: &ConsumerHeartbeat, records: Vec<GroupRecord>) -> Outcome {
     Outcome { response, records }
 }
 
-pub(super) fn unknown(id: &str) -> Failure {
+pub(super) fn unknown_member(id: &str) -> Failure {
     failure(
         ErrorCode::UnknownMemberId,
         format!("the group has no member `{id}`"),

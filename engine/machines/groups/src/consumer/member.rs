@@ -38,7 +38,7 @@ impl Member {
 
     /// Returns whether this is a static member that has left temporarily.
     #[must_use]
-    pub const fn is_away(&self) -> bool {
+    pub const fn has_left_temporarily(&self) -> bool {
         self.current.epoch == LEAVE_STATIC_EPOCH
     }
 }

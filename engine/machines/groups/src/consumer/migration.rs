@@ -18,16 +18,16 @@ use crate::{Client, Failure, GroupRecord, MigrationPolicy};
 
 /// A classic group of consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClassicPlain {
+pub struct ExportedClassicGroup {
     /// The generation.
     pub generation: i32,
     /// The members.
-    pub members: Vec<ClassicMemberPlain>,
+    pub members: Vec<ExportedClassicMember>,
 }
 
 /// A member of a classic group of consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClassicMemberPlain {
+pub struct ExportedClassicMember {
     /// The member id.
     pub member: String,
     /// `group.instance.id` of a static member.
@@ -71,7 +71,7 @@ impl ConsumerGroup {
     pub fn from_classic(
         context: &RequestContext<'_>,
         name: &str,
-        classic: &ClassicPlain,
+        classic: &ExportedClassicGroup,
     ) -> Result<(Self, Vec<GroupRecord>), Failure> {
         let reject = |reason: &str| {
             failure(
@@ -93,7 +93,7 @@ impl ConsumerGroup {
         let generation = classic.generation.max(1);
         for member in &classic.members {
             group
-                .take_classic(context, generation, member)
+                .import_classic_member(context, generation, member)
                 .map_err(|error| reject(&error.to_string()))?;
         }
         // The hash is unknown until the next change of topics or members computes it.
@@ -124,11 +124,14 @@ impl ConsumerGroup {
     /// group. Each member keeps its current assignment, never a partition that another may still
     /// own.
     #[must_use]
-    pub fn to_classic(&self, context: &RequestContext<'_>) -> (ClassicPlain, Vec<GroupRecord>) {
+    pub fn to_classic(
+        &self,
+        context: &RequestContext<'_>,
+    ) -> (ExportedClassicGroup, Vec<GroupRecord>) {
         let members = self.members.iter().filter_map(|(id, member)| {
             let details = &member.details;
             let classic = details.classic.as_ref()?;
-            Some(ClassicMemberPlain {
+            Some(ExportedClassicMember {
                 member: id.clone(),
                 instance: details.instance.clone(),
                 client: details.client.clone(),
@@ -138,7 +141,7 @@ impl ConsumerGroup {
                 assignment: assignment_blob(member, context.topics),
             })
         });
-        let plain = ClassicPlain {
+        let plain = ExportedClassicGroup {
             // Up-to-date members have the target epoch as their generation and must not be fenced.
             // The group epoch was bumped when the last member left, so no member has it.
             generation: self.target_epoch,
@@ -147,11 +150,11 @@ impl ConsumerGroup {
         (plain, self.tombstones())
     }
 
-    fn take_classic(
+    fn import_classic_member(
         &mut self,
         context: &RequestContext<'_>,
         generation: i32,
-        member: &ClassicMemberPlain,
+        member: &ExportedClassicMember,
     ) -> Result<(), ConsumerProtocolError> {
         let metadata = member.protocols.first().map(|(_, metadata)| metadata);
         let metadata = metadata.ok_or(ConsumerProtocolError::Malformed)?;

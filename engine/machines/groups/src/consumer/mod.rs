@@ -43,7 +43,7 @@ pub use limits::{
     MAX_GROUP_REGEXES, MAX_ID_LEN, MAX_REGEX_LEN, MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_NAME_LEN,
 };
 pub use member::{Current, Member};
-pub use migration::{ClassicMemberPlain, ClassicPlain};
+pub use migration::{ExportedClassicGroup, ExportedClassicMember};
 pub use partitions::Partitions;
 pub use protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolError, ConsumerProtocolSubscription,

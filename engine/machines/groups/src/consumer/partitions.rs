@@ -118,16 +118,16 @@ impl Partitions {
 }
 
 impl FromIterator<(TopicId, u32)> for Partitions {
-    fn from_iter<I: IntoIterator<Item = (TopicId, u32)>>(all: I) -> Self {
+    fn from_iter<I: IntoIterator<Item = (TopicId, u32)>>(iter: I) -> Self {
         let mut partitions = Self::new();
-        partitions.extend(all);
+        partitions.extend(iter);
         partitions
     }
 }
 
 impl Extend<(TopicId, u32)> for Partitions {
-    fn extend<I: IntoIterator<Item = (TopicId, u32)>>(&mut self, all: I) {
-        for (topic, partition) in all {
+    fn extend<I: IntoIterator<Item = (TopicId, u32)>>(&mut self, iter: I) {
+        for (topic, partition) in iter {
             self.insert(topic, partition);
         }
     }

@@ -12,7 +12,7 @@ use crate::record::{Form, Reader, Writer};
 const FIRST_WITH_OWNED: i16 = 1;
 const FIRST_WITH_GENERATION: i16 = 2;
 const FIRST_WITH_RACK: i16 = 3;
-const LAST: i16 = 3;
+const LATEST_VERSION: i16 = 3;
 
 /// A member's subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl ConsumerProtocolSubscription {
     /// # Errors
     /// A [`ConsumerProtocolError`] if the blob is malformed or exceeds the limits.
     pub fn decode(blob: &[u8]) -> Result<Self, ConsumerProtocolError> {
-        let (version, mut reader) = versioned(blob)?;
+        let (version, mut reader) = versioned_reader(blob)?;
         let topics = reader.array_of(Reader::string)?;
         check_names(topics.iter())?;
         reader.blob()?;
@@ -75,7 +75,7 @@ impl ConsumerProtocolSubscription {
             ..Self::default()
         };
         if version >= FIRST_WITH_OWNED {
-            subscription.owned = partitions(&mut reader)?;
+            subscription.owned = read_partitions(&mut reader)?;
         }
         if version >= FIRST_WITH_GENERATION {
             reader.i32()?;
@@ -115,10 +115,10 @@ impl ConsumerProtocolAssignment {
         if blob.is_empty() {
             return Ok(Self::default());
         }
-        let (version, mut reader) = versioned(blob)?;
+        let (version, mut reader) = versioned_reader(blob)?;
         Ok(Self {
             version,
-            partitions: partitions(&mut reader)?,
+            partitions: read_partitions(&mut reader)?,
         })
     }
 
@@ -132,17 +132,20 @@ impl ConsumerProtocolAssignment {
     }
 }
 
-fn versioned(blob: &[u8]) -> Result<(i16, Reader<'_>), ConsumerProtocolError> {
+fn versioned_reader(blob: &[u8]) -> Result<(i16, Reader<'_>), ConsumerProtocolError> {
     match Reader::versioned(blob)? {
-        (version @ 0.., reader) => Ok((version.min(LAST), reader)),
+        (version @ 0.., reader) => Ok((version.min(LATEST_VERSION), reader)),
         (version, _) => Err(ConsumerProtocolError::Version(version)),
     }
 }
 
-fn partitions(reader: &mut Reader<'_>) -> Result<Vec<(String, Vec<u32>)>, ConsumerProtocolError> {
-    let all = reader.array_of(|reader| Ok((reader.string()?, reader.array_of(Reader::index)?)))?;
-    check_names(all.iter().map(|(name, _)| name))?;
-    Ok(all)
+fn read_partitions(
+    reader: &mut Reader<'_>,
+) -> Result<Vec<(String, Vec<u32>)>, ConsumerProtocolError> {
+    let topics =
+        reader.array_of(|reader| Ok((reader.string()?, reader.array_of(Reader::index)?)))?;
+    check_names(topics.iter().map(|(name, _)| name))?;
+    Ok(topics)
 }
 
 fn check_names<'a>(
@@ -155,9 +158,9 @@ fn check_names<'a>(
     }
 }
 
-fn write_partitions(writer: &mut Writer, all: &[(String, Vec<u32>)]) {
-    writer.count(all.len());
-    for (topic, partitions) in all {
+fn write_partitions(writer: &mut Writer, topics: &[(String, Vec<u32>)]) {
+    writer.count(topics.len());
+    for (topic, partitions) in topics {
         writer.string(topic);
         writer.count(partitions.len());
         for partition in partitions {
@@ -193,10 +196,10 @@ mod tests {
             b"\0\x03\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff\0\0\0\x01\0\x01a\0\0\0\x02\0\0\0\0\0\0\0\x02\xff\xff\xff\xff\0\x01r"
         );
         for version in 0..=3 {
-            let wanted = subscription(version);
+            let expected = subscription(version);
             assert_eq!(
-                ConsumerProtocolSubscription::decode(&wanted.encode()),
-                Ok(wanted)
+                ConsumerProtocolSubscription::decode(&expected.encode()),
+                Ok(expected)
             );
         }
     }
@@ -222,17 +225,17 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_and_never_a_panic() {
-        let whole = subscription(3).encode();
-        for len in 0..whole.len() {
+    fn corruption_is_an_error_and_never_a_panic() {
+        let encoded = subscription(3).encode();
+        for len in 0..encoded.len() {
             assert!(
-                ConsumerProtocolSubscription::decode(&whole[..len]).is_err(),
+                ConsumerProtocolSubscription::decode(&encoded[..len]).is_err(),
                 "{len}"
             );
         }
-        for at in 0..whole.len() {
+        for at in 0..encoded.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
-                let mut bytes = whole.to_vec();
+                let mut bytes = encoded.to_vec();
                 bytes[at] = byte;
                 let _ = ConsumerProtocolSubscription::decode(&bytes);
                 let _ = ConsumerProtocolAssignment::decode(&bytes);

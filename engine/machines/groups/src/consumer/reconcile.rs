@@ -20,23 +20,25 @@ pub(super) struct Goal<'a> {
 }
 
 /// Returns the member's state after one step, which equals `current` if it must wait. `owned` holds
-/// the partitions it reported, if any. `held` returns the number of owners of a partition,
+/// the partitions it reported, if any. `owner_count` returns the number of owners of a partition,
 /// including this member.
 pub(super) fn reconcile(
     current: &Current,
     goal: Goal<'_>,
     owned: Option<&Partitions>,
-    held: impl Fn(TopicId, u32) -> u32,
+    owner_count: impl Fn(TopicId, u32) -> u32,
 ) -> Current {
     match current.state {
         MemberState::Stable if current.epoch == goal.epoch => current.clone(),
-        MemberState::UnrevokedPartitions if still_reads(owned, &current.pending_revocation) => {
+        MemberState::UnrevokedPartitions if still_owns(owned, &current.pending_revocation) => {
             current.clone()
         }
         // The pending revocation is confirmed, which starts the next epoch.
-        MemberState::UnrevokedPartitions => step(current, current.epoch + 1, goal, owned, held),
+        MemberState::UnrevokedPartitions => {
+            step(current, current.epoch + 1, goal, owned, owner_count)
+        }
         MemberState::Stable | MemberState::UnreleasedPartitions => {
-            step(current, current.epoch, goal, owned, held)
+            step(current, current.epoch, goal, owned, owner_count)
         }
     }
 }
@@ -46,11 +48,11 @@ fn step(
     epoch: i32,
     goal: Goal<'_>,
     owned: Option<&Partitions>,
-    held: impl Fn(TopicId, u32) -> u32,
+    owner_count: impl Fn(TopicId, u32) -> u32,
 ) -> Current {
     let mut assigned = current.assigned.intersection(goal.target);
     let revoked = current.assigned.difference(goal.target);
-    if !revoked.is_empty() && still_reads(owned, &revoked) {
+    if !revoked.is_empty() && still_owns(owned, &revoked) {
         return Current {
             state: MemberState::UnrevokedPartitions,
             assigned,
@@ -58,13 +60,14 @@ fn step(
             ..at_epoch(current, epoch)
         };
     }
-    let mine = |topic, partition| {
+    let is_owned = |topic, partition| {
         current.assigned.contains(topic, partition)
             || current.pending_revocation.contains(topic, partition)
     };
     let mut state = MemberState::Stable;
     for (topic, partition) in goal.target.difference(&assigned).iter() {
-        let others = held(topic, partition).saturating_sub(u32::from(mine(topic, partition)));
+        let others =
+            owner_count(topic, partition).saturating_sub(u32::from(is_owned(topic, partition)));
         match others {
             0 => {
                 assigned.insert(topic, partition);
@@ -81,7 +84,7 @@ fn step(
 }
 
 /// A member that does not report its partitions is assumed to still own them.
-fn still_reads(owned: Option<&Partitions>, revoked: &Partitions) -> bool {
+fn still_owns(owned: Option<&Partitions>, revoked: &Partitions) -> bool {
     owned.is_none_or(|owned| owned.intersects(revoked))
 }
 
@@ -112,19 +115,19 @@ mod tests {
         epoch: i32,
         target: &[u32],
         owned: Option<&[u32]>,
-        taken: &[u32],
+        owned_by_others: &[u32],
     ) -> Current {
         let target = set(target);
         let goal = Goal {
             epoch,
             target: &target,
         };
-        let held = |topic, partition| {
-            u32::from(taken.contains(&partition))
+        let owner_count = |topic, partition| {
+            u32::from(owned_by_others.contains(&partition))
                 + u32::from(current.assigned.contains(topic, partition))
                 + u32::from(current.pending_revocation.contains(topic, partition))
         };
-        reconcile(current, goal, owned.map(set).as_ref(), held)
+        reconcile(current, goal, owned.map(set).as_ref(), owner_count)
     }
 
     #[test]
@@ -151,13 +154,13 @@ mod tests {
 
     #[test]
     fn free_partitions_are_assigned_before_unreleased_ones() {
-        let waits = run(&Current::default(), 1, &[0, 1], Some(&[]), &[1]);
-        assert_eq!(waits.state, MemberState::UnreleasedPartitions);
-        assert_eq!((waits.epoch, &waits.assigned), (1, &set(&[0])));
-        assert_eq!(run(&waits, 1, &[0, 1], None, &[1]), waits);
-        let whole = run(&waits, 1, &[0, 1], None, &[]);
+        let waiting = run(&Current::default(), 1, &[0, 1], Some(&[]), &[1]);
+        assert_eq!(waiting.state, MemberState::UnreleasedPartitions);
+        assert_eq!((waiting.epoch, &waiting.assigned), (1, &set(&[0])));
+        assert_eq!(run(&waiting, 1, &[0, 1], None, &[1]), waiting);
+        let complete = run(&waiting, 1, &[0, 1], None, &[]);
         assert_eq!(
-            (whole.state, whole.assigned.len()),
+            (complete.state, complete.assigned.len()),
             (MemberState::Stable, 2)
         );
     }
@@ -166,11 +169,11 @@ mod tests {
     fn a_target_that_changed_meanwhile_needs_further_reconciliation() {
         let joined = run(&Current::default(), 1, &[0, 1, 2], Some(&[]), &[]);
         let revoking = run(&joined, 2, &[0, 1], Some(&[0, 1, 2]), &[]);
-        let again = run(&revoking, 4, &[1, 2], Some(&[0, 1]), &[]);
-        assert_eq!(again.state, MemberState::UnrevokedPartitions);
-        assert_eq!((again.epoch, &again.pending_revocation), (2, &set(&[0])));
+        let next = run(&revoking, 4, &[1, 2], Some(&[0, 1]), &[]);
+        assert_eq!(next.state, MemberState::UnrevokedPartitions);
+        assert_eq!((next.epoch, &next.pending_revocation), (2, &set(&[0])));
         // A revoked partition can be returned immediately because no other member received it.
-        let done = run(&again, 4, &[1, 2], Some(&[1]), &[]);
+        let done = run(&next, 4, &[1, 2], Some(&[1]), &[]);
         assert_eq!((done.epoch, &done.assigned), (4, &set(&[1, 2])));
     }
 }

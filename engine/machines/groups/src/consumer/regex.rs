@@ -18,14 +18,14 @@ pub(super) fn resolve(expression: &str, topics: &TopicsImage) -> Result<Vec<Stri
     matching(expression, topics.by_name.keys())
 }
 
-/// Like [`resolve`], but starts from the `known` matches and tests only the `new` topics.
+/// Like [`resolve`], but starts from the `previous` matches and tests only the `new` topics.
 pub(super) fn update(
     expression: &str,
-    known: &[String],
+    previous: &[String],
     new: &[&String],
     topics: &TopicsImage,
 ) -> Result<Vec<String>, Failure> {
-    let mut names = known.to_vec();
+    let mut names = previous.to_vec();
     names.retain(|name| topics.by_name.contains_key(name));
     if !new.is_empty() {
         names.extend(matching(expression, new.iter().copied())?);
@@ -39,9 +39,9 @@ fn matching<'a>(
     expression: &str,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<Vec<String>, Failure> {
-    let whole = compile(expression)?;
+    let regex = compile(expression)?;
     Ok(names
-        .filter(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && whole.is_match(name.as_bytes()))
+        .filter(|name| !INTERNAL_TOPICS.contains(&name.as_str()) && regex.is_match(name.as_bytes()))
         .cloned()
         .collect())
 }
@@ -61,10 +61,10 @@ fn compile(expression: &str) -> Result<Regex, Failure> {
         .map_err(|error| {
             // The last line holds the message; the lines above it mark the position.
             let error = error.to_string();
-            let what = error.lines().last().unwrap_or_default();
+            let reason = error.lines().last().unwrap_or_default();
             failure(
                 ErrorCode::InvalidRegularExpression,
-                format!("`{expression}` is not a regular expression: {what}"),
+                format!("`{expression}` is not a regular expression: {reason}"),
             )
         })
 }
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn invalid_or_oversized_expressions_are_rejected() {
         let deep = format!("{}a{}", "(".repeat(60), ")".repeat(60));
-        let long = "a".repeat(MAX_REGEX_LEN + 1);
+        let too_long = "a".repeat(MAX_REGEX_LEN + 1);
         for bad in [
             "(",
             "a)|(?:b",
@@ -122,7 +122,7 @@ mod tests {
             r"(a)\1",
             "(a{999}){999}",
             &deep,
-            &long,
+            &too_long,
         ] {
             let failure = resolve(bad, &topics()).unwrap_err();
             assert_eq!(failure.code, ErrorCode::InvalidRegularExpression, "{bad}");

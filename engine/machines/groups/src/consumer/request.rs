@@ -33,9 +33,10 @@ pub(super) fn check(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Re
 
 /// Returns whether this is a full heartbeat, which requires the full assignment in the response.
 pub(super) const fn is_full(request: &ConsumerHeartbeat) -> bool {
-    let subscribes = request.subscribed_topics.is_some() || request.subscribed_regex.is_some();
+    let has_subscription =
+        request.subscribed_topics.is_some() || request.subscribed_regex.is_some();
     request.member_epoch == JOIN_EPOCH
-        || (request.rebalance_timeout_ms != -1 && subscribes && request.owned.is_some())
+        || (request.rebalance_timeout_ms != -1 && has_subscription && request.owned.is_some())
 }
 
 fn check_ids(request: &ConsumerHeartbeat) -> Result<(), Failure> {
@@ -43,9 +44,9 @@ fn check_ids(request: &ConsumerHeartbeat) -> Result<(), Failure> {
         return Err(invalid("the group id is empty"));
     }
     let optional = [("instance id", &request.instance), ("rack", &request.rack)];
-    for (what, id) in optional {
+    for (field, id) in optional {
         if id.as_ref().is_some_and(String::is_empty) {
-            return Err(invalid(format!("the {what} is empty")));
+            return Err(invalid(format!("the {field} is empty")));
         }
     }
     let ids = [
@@ -93,18 +94,21 @@ fn check_assignor(request: &ConsumerHeartbeat, settings: &GroupSettings) -> Resu
     let Some(requested) = &request.assignor else {
         return Ok(());
     };
-    let known = settings
+    let supported = settings
         .consumer_assignors
         .iter()
         .copied()
         .map(AssignorName::name);
-    if known.clone().any(|name| name == requested) {
+    if supported.clone().any(|name| name == requested) {
         return Ok(());
     }
-    let known: Vec<&str> = known.collect();
+    let supported: Vec<&str> = supported.collect();
     Err(failure(
         ErrorCode::UnsupportedAssignor,
-        format!("assignor `{requested}` is not one of: {}", known.join(", ")),
+        format!(
+            "assignor `{requested}` is not one of: {}",
+            supported.join(", ")
+        ),
     ))
 }
 

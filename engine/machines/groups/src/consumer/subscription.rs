@@ -29,8 +29,8 @@ impl ConsumerGroup {
         context: &RequestContext<'_>,
         new: &[&String],
     ) -> Vec<GroupRecord> {
-        self.refresh_matches(context, |expression, known| {
-            regex::update(expression, known, new, context.topics)
+        self.refresh_matches(context, |expression, previous| {
+            regex::update(expression, previous, new, context.topics)
         })
     }
 
@@ -51,7 +51,7 @@ impl ConsumerGroup {
         }
         if !self.members.is_empty() && self.subscription_hash(context.topics) != self.metadata_hash
         {
-            self.raise_epoch(context.topics, &mut records);
+            self.bump_epoch(context.topics, &mut records);
         }
         records
     }
@@ -60,7 +60,7 @@ impl ConsumerGroup {
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.iter().any(|(id, member)| {
-            let (names, regex) = spoken(member);
+            let (names, regex) = subscription_of(member);
             let is_in = |sorted: &[String]| {
                 let found = sorted.binary_search_by(|name| name.as_str().cmp(topic));
                 found.is_ok()
@@ -71,7 +71,7 @@ impl ConsumerGroup {
     }
 
     /// Bumps the group epoch and stores the metadata hash of the subscribed topics.
-    pub(super) fn raise_epoch(&mut self, topics: &TopicsImage, records: &mut Vec<GroupRecord>) {
+    pub(super) fn bump_epoch(&mut self, topics: &TopicsImage, records: &mut Vec<GroupRecord>) {
         let raised = GroupRecord::ConsumerGroup {
             group: self.name.clone(),
             value: Some(ConsumerGroupValue {
@@ -116,8 +116,8 @@ impl ConsumerGroup {
         topics: Vec<String>,
         records: &mut Vec<GroupRecord>,
     ) {
-        let known = self.regexes.get(&expression);
-        if known.is_none_or(|known| known.topics != topics) {
+        let existing = self.regexes.get(&expression);
+        if existing.is_none_or(|existing| existing.topics != topics) {
             self.deny_new_matches(&expression, &topics);
             let resolved = GroupRecord::Regex {
                 group: self.name.clone(),
@@ -160,20 +160,22 @@ impl ConsumerGroup {
         &self,
         topics: &TopicsImage,
     ) -> BTreeMap<&str, Rc<BTreeSet<TopicId>>> {
-        let mut known: BTreeMap<_, Rc<BTreeSet<TopicId>>> = BTreeMap::new();
+        let mut cache: BTreeMap<_, Rc<BTreeSet<TopicId>>> = BTreeMap::new();
         let mut subscriptions = BTreeMap::new();
         for (id, member) in &self.members {
             // Equal denials are shared, so their address identifies them.
             let denials = self.denials.of(id).map(std::ptr::from_ref);
-            let shared = known.entry((spoken(member), denials)).or_insert_with(|| {
-                let names = self.topics_of_member(id);
-                Rc::new(
-                    names
-                        .filter_map(|name| topics.by_name.get(name))
-                        .map(|t| t.id)
-                        .collect(),
-                )
-            });
+            let shared = cache
+                .entry((subscription_of(member), denials))
+                .or_insert_with(|| {
+                    let names = self.topics_of_member(id);
+                    Rc::new(
+                        names
+                            .filter_map(|name| topics.by_name.get(name))
+                            .map(|t| t.id)
+                            .collect(),
+                    )
+                });
             subscriptions.insert(id.as_str(), Rc::clone(shared));
         }
         subscriptions
@@ -181,7 +183,7 @@ impl ConsumerGroup {
 
     /// Returns the topics that a member names, and the matches of its expression that it may describe.
     pub(super) fn topics_of_member(&self, id: &str) -> impl Iterator<Item = &str> {
-        let (names, regex) = spoken(&self.members[id]);
+        let (names, regex) = subscription_of(&self.members[id]);
         let denied = self.denials.of(id);
         let matches = self.matches_of(regex).iter();
         let permitted = matches.filter(move |name| denied.is_none_or(|it| !it.contains(*name)));
@@ -197,8 +199,12 @@ impl ConsumerGroup {
     /// Returns the FNV-1a hash of the existing subscribed topics. It is never 0, which means
     /// unknown.
     fn subscription_hash(&self, topics: &TopicsImage) -> i64 {
-        let spoken: BTreeSet<Subscription<'_>> = self.members.values().map(spoken).collect();
-        let names: BTreeSet<&str> = spoken.into_iter().flat_map(|s| self.names_of(s)).collect();
+        let subscriptions: BTreeSet<Subscription<'_>> =
+            self.members.values().map(subscription_of).collect();
+        let names: BTreeSet<&str> = subscriptions
+            .into_iter()
+            .flat_map(|s| self.names_of(s))
+            .collect();
         let mut hash = Fnv::default();
         for name in names {
             if let Some(topic) = topics.by_name.get(name) {
@@ -217,7 +223,7 @@ impl ConsumerGroup {
     }
 }
 
-fn spoken(member: &Member) -> Subscription<'_> {
+fn subscription_of(member: &Member) -> Subscription<'_> {
     let details = &member.details;
     (
         &details.subscribed_topics,

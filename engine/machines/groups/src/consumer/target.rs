@@ -14,7 +14,7 @@ const MAX_INTERVAL_MS: usize = 1_000;
 
 impl ConsumerGroup {
     /// Computes the target assignment if it is behind the group epoch.
-    pub(super) fn retarget(
+    pub(super) fn update_target(
         &mut self,
         context: &RequestContext<'_>,
         records: &mut Vec<GroupRecord>,
@@ -29,8 +29,8 @@ impl ConsumerGroup {
         let spec = self.spec(context.topics);
         for (member, target) in assign(self.assignor(context.settings), &spec) {
             if self.targets.get(&member) != Some(&target) {
-                let targeted = self.target_record(&member, &target);
-                self.write(records, targeted);
+                let target_record = self.target_record(&member, &target);
+                self.write(records, target_record);
             }
         }
         let epoch = self.target_epoch_record(self.epoch);
@@ -50,8 +50,8 @@ impl ConsumerGroup {
         };
         // `max_by_key` returns the last of equal elements, but the first configured assignor must
         // win ties.
-        let known = settings.consumer_assignors.iter().rev().copied();
-        known
+        let supported = settings.consumer_assignors.iter().rev().copied();
+        supported
             .max_by_key(|assignor| votes(*assignor))
             .unwrap_or(AssignorName::Uniform)
     }

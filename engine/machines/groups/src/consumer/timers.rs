@@ -28,34 +28,34 @@ pub(super) struct Timers {
 
 impl Timers {
     /// Sets a deadline, replacing any previous one.
-    pub(super) fn set(&mut self, member: &str, duty: TimerKind, at: Timestamp) {
-        let duties = self.by_member.entry(member.to_owned()).or_default();
-        if let Some(before) = duties.insert(duty, at) {
-            self.due.remove(&(before, member.to_owned(), duty));
+    pub(super) fn set(&mut self, member: &str, kind: TimerKind, at: Timestamp) {
+        let deadlines = self.by_member.entry(member.to_owned()).or_default();
+        if let Some(before) = deadlines.insert(kind, at) {
+            self.due.remove(&(before, member.to_owned(), kind));
         }
-        self.due.insert((at, member.to_owned(), duty));
+        self.due.insert((at, member.to_owned(), kind));
     }
 
     /// Sets a deadline unless one is already set.
-    pub(super) fn set_if_absent(&mut self, member: &str, duty: TimerKind, at: Timestamp) {
-        let duties = self.by_member.get(member);
-        if !duties.is_some_and(|duties| duties.contains_key(&duty)) {
-            self.set(member, duty, at);
+    pub(super) fn set_if_absent(&mut self, member: &str, kind: TimerKind, at: Timestamp) {
+        let deadlines = self.by_member.get(member);
+        if !deadlines.is_some_and(|deadlines| deadlines.contains_key(&kind)) {
+            self.set(member, kind, at);
         }
     }
 
     /// Clears a deadline.
-    pub(super) fn clear(&mut self, member: &str, duty: TimerKind) {
-        let duties = self.by_member.get_mut(member);
-        if let Some(at) = duties.and_then(|duties| duties.remove(&duty)) {
-            self.due.remove(&(at, member.to_owned(), duty));
+    pub(super) fn clear(&mut self, member: &str, kind: TimerKind) {
+        let deadlines = self.by_member.get_mut(member);
+        if let Some(at) = deadlines.and_then(|deadlines| deadlines.remove(&kind)) {
+            self.due.remove(&(at, member.to_owned(), kind));
         }
     }
 
     /// Clears all deadlines of a member.
     pub(super) fn forget(&mut self, member: &str) {
-        for (duty, at) in self.by_member.remove(member).into_iter().flatten() {
-            self.due.remove(&(at, member.to_owned(), duty));
+        for (kind, at) in self.by_member.remove(member).into_iter().flatten() {
+            self.due.remove(&(at, member.to_owned(), kind));
         }
     }
 

@@ -45,7 +45,7 @@ impl ShareGroups {
     pub(super) fn replay(&mut self, name: &str, record: ShareRecord) {
         let group = self.groups.entry(name.to_owned()).or_default();
         group.replay(record);
-        if group.is_vacuous() {
+        if group.has_no_state() {
             self.groups.remove(name);
         }
     }
@@ -100,7 +100,7 @@ impl Coordinator {
                 Request::Share { operation, .. } => group.operate(context, ticket, operation),
                 Request::Delete { .. } => group.delete(context, ticket).map(|()| None),
                 Request::Describe {
-                    only: None | Some(GroupType::Share),
+                    required_type: None | Some(GroupType::Share),
                     ..
                 } => Ok(Some(Response::Described(group.describe(context, name)))),
                 Request::Join(_) => reject(ErrorCode::InconsistentGroupProtocol),
@@ -172,7 +172,7 @@ impl Coordinator {
             Some(due) => self.deadlines.set(name.to_owned(), due),
             None => self.deadlines.cancel(&name.to_owned()),
         }
-        if group.is_vacuous() {
+        if group.has_no_state() {
             self.share.groups.remove(name);
         }
         self.share.state_epoch += u64::from(!records.is_empty());

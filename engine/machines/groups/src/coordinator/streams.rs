@@ -25,7 +25,7 @@ impl Coordinator {
         if !self.create(now, &name) {
             return self.fail(&name, ticket, ErrorCode::CoordinatorNotAvailable, effects);
         }
-        self.context(now, &name, effects, |group, context| {
+        self.with_group(now, &name, effects, |group, context| {
             let response = heartbeat(&mut group.members, context, client, request).map(Box::new);
             context.respond_when_durable(
                 ticket,
@@ -64,7 +64,7 @@ fn heartbeat(
             let response = group.heartbeat(context, client, request)?;
             // The classic group's tombstone must come first, because it removes a group of any type.
             let records = std::mem::take(&mut context.records);
-            classic.erase(&mut context.records);
+            classic.add_tombstones(&mut context.records);
             context.records.extend(records);
             *members = Members::Streams(Box::new(group));
             Ok(response)

@@ -54,7 +54,7 @@ impl Coordinator {
         if let Err(code) = self.create_for_commit(now, &request.commit) {
             return self.fail(&name, ticket, code, effects);
         }
-        self.context(now, &name, effects, |group, context| {
+        self.with_group(now, &name, effects, |group, context| {
             match group.commit_in_transaction(context, request) {
                 Ok(results) => context.respond_when_durable(ticket, Response::Committed(results)),
                 Err(failure) => context.respond_when_durable(ticket, Response::Failed(failure)),
@@ -103,7 +103,7 @@ impl Coordinator {
         for name in &names {
             if let Some(group) = self.groups.get_mut(name) {
                 group.offsets.end(marker.producer, marker.result);
-                self.forget_if_empty(name);
+                self.remove_if_empty(name);
             }
         }
         names
@@ -171,7 +171,7 @@ mod tests {
         call(coordinator, request)
     }
 
-    fn loaded() -> Coordinator {
+    fn loaded_coordinator() -> Coordinator {
         let mut coordinator = Coordinator::new(GroupSettings::default(), 0);
         let mut topics = TopicsImage::default();
         let topic = TopicImage {
@@ -185,14 +185,14 @@ mod tests {
 
     #[test]
     fn producers_of_one_partition_are_limited_until_their_transactions_end() {
-        let mut coordinator = loaded();
-        let taken = Response::Committed(vec![ErrorCode::None]);
+        let mut coordinator = loaded_coordinator();
+        let accepted = Response::Committed(vec![ErrorCode::None]);
         let rejected = Response::Committed(vec![ErrorCode::CoordinatorNotAvailable]);
         for producer in 0..1_000 {
-            assert_eq!(stage(&mut coordinator, "g", producer), taken);
+            assert_eq!(stage(&mut coordinator, "g", producer), accepted);
         }
         assert_eq!(stage(&mut coordinator, "g", 1_000), rejected);
-        assert_eq!(stage(&mut coordinator, "g", 0), taken);
+        assert_eq!(stage(&mut coordinator, "g", 0), accepted);
         let marker = TransactionMarker {
             producer: ProducerId(7),
             epoch: ProducerEpoch(0),
@@ -202,12 +202,12 @@ mod tests {
         let flow = TransactionFlow::Tv1;
         let end = Request::EndTransaction { marker, flow };
         assert_eq!(call(&mut coordinator, end), Response::Done);
-        assert_eq!(stage(&mut coordinator, "g", 1_000), taken);
+        assert_eq!(stage(&mut coordinator, "g", 1_000), accepted);
     }
 
     #[test]
     fn an_open_transaction_retains_no_state_of_deleted_groups() {
-        let mut coordinator = loaded();
+        let mut coordinator = loaded_coordinator();
         for group in 0..10 {
             let group = group.to_string();
             stage(&mut coordinator, &group, 7);

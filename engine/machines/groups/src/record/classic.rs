@@ -7,7 +7,7 @@ use super::{Form, Reader, RecordError, Writer};
 use crate::Client;
 
 const KIND: i16 = super::CLASSIC_GROUP_KEY;
-const WRITTEN: i16 = 3;
+const WRITE_VERSION: i16 = 3;
 const FIRST_WITH_REBALANCE_TIMEOUT: i16 = 1;
 const FIRST_WITH_STATE_TIMESTAMP: i16 = 2;
 const FIRST_WITH_INSTANCE: i16 = 3;
@@ -51,7 +51,7 @@ pub struct ClassicMemberValue {
 
 impl ClassicGroupValue {
     pub(super) fn encode(&self) -> Bytes {
-        let mut value = Writer::new(WRITTEN, Form::Classic);
+        let mut value = Writer::new(WRITE_VERSION, Form::Classic);
         value.string(&self.protocol_type);
         value.i32(self.generation);
         value.nullable_string(self.protocol.as_deref());

@@ -135,7 +135,7 @@ impl ConsumerMemberValue {
         value.nullable_string(self.rack.as_deref());
         value.string(&self.client.id);
         value.string(&self.client.host);
-        strings(&mut value, &self.subscribed_topics);
+        write_strings(&mut value, &self.subscribed_topics);
         value.nullable_string(self.subscribed_regex.as_deref());
         value.i32(self.rebalance_timeout_ms);
         value.nullable_string(self.assignor.as_deref());
@@ -271,7 +271,7 @@ impl CurrentMemberValue {
 impl RegexValue {
     pub(super) fn encode(&self) -> Bytes {
         let mut value = writer();
-        strings(&mut value, &self.topics);
+        write_strings(&mut value, &self.topics);
         value.i64(self.version);
         value.i64(self.timestamp.0);
         value.end();
@@ -301,7 +301,7 @@ fn reader(kind: i16, (version, reader): (i16, Reader<'_>)) -> Result<Reader<'_>,
     }
 }
 
-fn strings(value: &mut Writer, strings: &[String]) {
+fn write_strings(value: &mut Writer, strings: &[String]) {
     value.count(strings.len());
     strings.iter().for_each(|string| value.string(string));
 }

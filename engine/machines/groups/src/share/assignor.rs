@@ -61,11 +61,11 @@ mod tests {
             let assignments = assign(members, topics.into_iter(), &placement);
             let covered: BTreeSet<_> = assignments.iter().flatten().collect();
             assert_eq!(covered.len(), partitions as usize);
-            let even = covered.len().div_ceil(members);
+            let even_share = covered.len().div_ceil(members);
             assert!(
                 assignments
                     .iter()
-                    .all(|it| (even..=even + 1).contains(&it.len()))
+                    .all(|it| (even_share..=even_share + 1).contains(&it.len()))
             );
             let spans = |it: &&Vec<LogId>| it.iter().any(|log| placement(*log) != placement(it[0]));
             assert!(assignments.iter().filter(spans).count() <= 2);

@@ -101,7 +101,7 @@ impl ShareGroup {
     /// Starts the sessions after a replay, and catches up with the topics.
     pub(crate) fn loaded(&mut self, context: &mut ShareContext<'_>) {
         for id in self.members.keys() {
-            self.sessions.set(id.clone(), context.session_end());
+            self.sessions.set(id.clone(), context.session_deadline());
         }
         if !self.members.is_empty() {
             // The new assignment may differ from the previous coordinator's.
@@ -177,7 +177,7 @@ impl ShareGroup {
     }
 
     /// Returns whether the group has no state to keep.
-    pub(crate) fn is_vacuous(&self) -> bool {
+    pub(crate) fn has_no_state(&self) -> bool {
         self.records().next().is_none()
     }
 
@@ -216,14 +216,14 @@ impl ShareGroup {
 
 impl Member {
     fn describe(&self, id: &str, topics: &TopicsImage) -> DescribedMember {
-        let named = |it: &OwnedPartitions| {
+        let with_name = |it: &OwnedPartitions| {
             Some((
                 it.topic,
                 topics.by_id.get(&it.topic)?.clone(),
                 it.partitions.clone(),
             ))
         };
-        let target: Vec<_> = self.target.iter().filter_map(named).collect();
+        let target: Vec<_> = self.target.iter().filter_map(with_name).collect();
         DescribedMember {
             member: id.to_owned(),
             instance: None,

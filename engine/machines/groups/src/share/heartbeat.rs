@@ -57,7 +57,7 @@ impl ShareGroup {
         if value != member.value {
             self.write(context, ShareRecord::Member(id.clone(), Some(value)));
         }
-        self.sessions.set(id.clone(), context.session_end());
+        self.sessions.set(id.clone(), context.session_deadline());
         Ok(Response::ConsumerHeartbeat {
             member: id,
             member_epoch,
@@ -157,14 +157,16 @@ impl ShareGroup {
                 ErrorCode::GroupMaxSizeReached,
                 format!("the group has reached group.share.max.size ({max})"),
             )),
-            Some(known)
-                if epoch > JOIN_EPOCH && epoch != known.epoch && epoch != known.previous_epoch =>
+            Some(existing)
+                if epoch > JOIN_EPOCH
+                    && epoch != existing.epoch
+                    && epoch != existing.previous_epoch =>
             {
                 Err(failure(
                     ErrorCode::FencedMemberEpoch,
                     format!(
                         "the member epoch is {}, not {epoch}; join again",
-                        known.epoch
+                        existing.epoch
                     ),
                 ))
             }
@@ -174,22 +176,22 @@ impl ShareGroup {
 
     /// The interval is short while partitions are being initialized, and grows if that takes long.
     fn heartbeat_interval_ms(&self, context: &ShareContext<'_>) -> u32 {
-        let usual = context.settings.heartbeat_interval_ms;
+        let configured_ms = context.settings.heartbeat_interval_ms;
         if self.pending.is_empty() {
-            return usual;
+            return configured_ms;
         }
         let waited = self
             .sending_since
             .map_or(0, |since| context.now.0 - since.0);
         u32::try_from(waited / 4)
-            .unwrap_or(usual)
+            .unwrap_or(configured_ms)
             .max(INITIALIZING_INTERVAL_MS)
-            .min(usual)
+            .min(configured_ms)
     }
 }
 
 impl ShareContext<'_> {
-    pub(super) fn session_end(&self) -> Timestamp {
+    pub(super) fn session_deadline(&self) -> Timestamp {
         after(self.now, i64::from(self.settings.session_timeout_ms))
     }
 }

@@ -331,9 +331,9 @@ mod tests {
             bytes[at] = random.u8(..);
             let (key, value) = bytes.split_at(key.len());
             if let Ok(Some((group, record))) = ShareRecord::decode(key, Some(value)) {
-                let again = record.encode(&group);
+                let reencoded = record.encode(&group);
                 assert_eq!(
-                    ShareRecord::decode(&again.key, again.value.as_deref()),
+                    ShareRecord::decode(&reencoded.key, reencoded.value.as_deref()),
                     Ok(Some((group, record)))
                 );
             }

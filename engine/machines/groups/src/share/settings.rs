@@ -75,8 +75,8 @@ impl ShareSettings {
     pub fn total_backoff_ms(&self) -> u64 {
         let doubling =
             std::iter::successors(Some(self.retry_backoff_ms), |ms| Some(ms.saturating_mul(2)));
-        let waits = doubling.take(usize::from(self.delivery_count_limit.saturating_sub(1)));
-        waits
+        let backoffs = doubling.take(usize::from(self.delivery_count_limit.saturating_sub(1)));
+        backoffs
             .map(|ms| u64::from(ms.min(self.retry_backoff_max_ms)))
             .sum()
     }
@@ -189,12 +189,12 @@ mod tests {
 
     #[test]
     fn backoffs_double_up_to_the_maximum() {
-        let own = [
+        let overrides = [
             ("share.retry.backoff.ms", "1000"),
             ("share.retry.backoff.max.ms", "5000"),
         ];
         assert_eq!(
-            ShareSettings::default().with(own).total_backoff_ms(),
+            ShareSettings::default().with(overrides).total_backoff_ms(),
             12_000
         );
     }

@@ -82,13 +82,13 @@ impl ShareGroup {
         has_changed: impl Fn(&String) -> bool,
     ) {
         let image = context.topics;
-        let is_gone = |topic: TopicId| !image.by_id.contains_key(&topic);
-        let known = self.topics.keys().copied();
-        if known
+        let is_deleted = |topic: TopicId| !image.by_id.contains_key(&topic);
+        let topic_ids = self.topics.keys().copied();
+        if topic_ids
             .chain(self.pending.keys().map(|log| log.topic))
-            .any(is_gone)
+            .any(is_deleted)
         {
-            self.remove_topics(context, is_gone, None);
+            self.remove_topics(context, is_deleted, None);
             if !self.members.is_empty() {
                 self.bump_epoch(context);
             }
@@ -136,11 +136,11 @@ impl ShareGroup {
             context.responses.push((waiter.ticket, response));
             false
         });
-        let starts = !self.pending.is_empty() && self.sending_since.is_none();
-        if starts {
+        let should_send = !self.pending.is_empty() && self.sending_since.is_none();
+        if should_send {
             self.sending_since = Some(context.now);
         }
-        starts
+        should_send
     }
 
     /// Records how many partitions of a topic existed before the group used it, unless it is known.
@@ -164,15 +164,15 @@ impl ShareGroup {
     ) {
         let names = BTreeSet::from_iter(names);
         let others = self.subscription.iter().filter(|it| !names.contains(it));
-        let mut all: Vec<_> = names
+        let mut merged: Vec<_> = names
             .iter()
             .copied()
             .chain(others)
             .take(MAX_SHARE_TOPICS)
             .cloned()
             .collect();
-        all.sort_unstable();
-        self.set_subscription(context, all);
+        merged.sort_unstable();
+        self.set_subscription(context, merged);
     }
 
     /// Initializes the partitions of a known topic that have no state, from `first` on. Those that

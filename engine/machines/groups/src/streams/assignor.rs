@@ -57,13 +57,13 @@ impl Placement {
 }
 
 fn placements(members: &[&Member], ranges: &[TaskRange]) -> Vec<Placement> {
-    let (mut all, mut indexes) = (Vec::new(), BTreeMap::new());
+    let (mut placements, mut indexes) = (Vec::new(), BTreeMap::new());
     for range in ranges {
         indexes.insert(
             &range.subtopology,
-            all.len()..all.len() + range.count as usize,
+            placements.len()..placements.len() + range.count as usize,
         );
-        all.extend((0..range.count).map(|partition| Placement {
+        placements.extend((0..range.count).map(|partition| Placement {
             task: Task {
                 subtopology: Arc::clone(&range.subtopology),
                 partition,
@@ -82,20 +82,20 @@ fn placements(members: &[&Member], ranges: &[TaskRange]) -> Vec<Placement> {
     };
     for (member, Member { target, .. }) in members.iter().enumerate() {
         for at in target.active.iter().filter_map(index) {
-            all[at].previous_active = Some(member);
+            placements[at].previous_active = Some(member);
         }
         for at in target.standby.iter().filter_map(index) {
-            all[at].previous_standbys.push(member);
+            placements[at].previous_standbys.push(member);
         }
     }
-    all
+    placements
 }
 
 fn place_active(placements: &mut [Placement], loads: &mut Loads) {
-    let quota = placements.len() / loads.of_members.len();
-    let mut spare = placements.len() % loads.of_members.len();
+    let quota = placements.len() / loads.member_loads.len();
+    let mut spare = placements.len() % loads.member_loads.len();
     let mut try_place = |loads: &mut Loads, placement: &mut Placement, member: usize| {
-        let load = loads.of_members[member];
+        let load = loads.member_loads[member];
         if load < quota || (load == quota && spare > 0) {
             spare -= usize::from(load == quota);
             loads.place(placement, member);
@@ -126,12 +126,12 @@ fn place_active(placements: &mut [Placement], loads: &mut Loads) {
 fn place_standbys(placements: &mut [Placement], loads: &mut Loads, standbys: usize) {
     let active = placements.len();
     let mut stateful: Vec<_> = placements.iter_mut().filter(|it| it.is_stateful).collect();
-    let quota = (active + standbys * stateful.len()).div_ceil(loads.of_members.len());
+    let quota = (active + standbys * stateful.len()).div_ceil(loads.member_loads.len());
     for placement in &mut stateful {
         let previous: Vec<_> = placement.previous().collect();
         for member in previous {
             if placement.members.len() <= standbys
-                && loads.of_members[member] < quota
+                && loads.member_loads[member] < quota
                 && loads.is_eligible(placement, member)
             {
                 loads.place(placement, member);
@@ -147,7 +147,7 @@ fn place_standbys(placements: &mut [Placement], loads: &mut Loads, standbys: usi
 
 /// The number of tasks placed on each member and process.
 struct Loads {
-    of_members: Vec<usize>,
+    member_loads: Vec<usize>,
     process_of: Vec<usize>,
     processes: Vec<Process>,
     /// The least loaded member of each process.
@@ -191,7 +191,7 @@ impl Loads {
             processes[*process].members.insert((0, member));
         }
         Self {
-            of_members: vec![0; members.len()],
+            member_loads: vec![0; members.len()],
             ranking: processes.iter().map(Process::rank).collect(),
             process_of,
             processes,
@@ -200,7 +200,7 @@ impl Loads {
 
     fn place(&mut self, placement: &mut Placement, member: usize) {
         let process = &mut self.processes[self.process_of[member]];
-        let load = &mut self.of_members[member];
+        let load = &mut self.member_loads[member];
         self.ranking.remove(&process.rank());
         process.members.remove(&(*load, member));
         *load += 1;

@@ -80,18 +80,18 @@ impl StreamsGroup {
 
     /// Returns the partitions of each endpoint, combined over the threads that share it.
     pub(super) fn endpoints(&self, topics: &TopicsImage) -> BTreeMap<Endpoint, EndpointPartitions> {
-        let mut all = BTreeMap::<_, EndpointPartitions>::new();
+        let mut by_endpoint = BTreeMap::<_, EndpointPartitions>::new();
         for Member {
             metadata, current, ..
         } in self.members.values()
         {
             if let Some(endpoint) = &metadata.endpoint {
-                let partitions = all.entry(endpoint.clone()).or_default();
+                let partitions = by_endpoint.entry(endpoint.clone()).or_default();
                 self.add_partitions(topics, &current.assigned.active, &mut partitions.active);
                 self.add_partitions(topics, &current.assigned.standby, &mut partitions.standby);
             }
         }
-        all
+        by_endpoint
     }
 
     /// Adds the input partitions of tasks. A smaller topic has no partition for the higher tasks.
@@ -99,7 +99,7 @@ impl StreamsGroup {
         &self,
         topics: &TopicsImage,
         tasks: &BTreeSet<Task>,
-        all: &mut PartitionsByTopic,
+        by_topic: &mut PartitionsByTopic,
     ) {
         for (id, partitions) in Task::by_subtopology(tasks) {
             let Some(at) = self.topology.position(id) else {
@@ -109,7 +109,7 @@ impl StreamsGroup {
                 let count = topics.by_name.get(name).map_or(0, |topic| topic.partitions);
                 let existing = &partitions[..partitions.partition_point(|it| *it < count)];
                 if !existing.is_empty() {
-                    all.entry(name.clone()).or_default().extend(existing);
+                    by_topic.entry(name.clone()).or_default().extend(existing);
                 }
             }
         }

@@ -54,8 +54,8 @@ impl StreamsGroup {
             StreamsRecord::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or(0),
             StreamsRecord::Topology(topology) => {
                 self.topology = topology.unwrap_or_default();
-                let all = self.topology.subtopologies.iter();
-                self.readers = all
+                let subtopologies = self.topology.subtopologies.iter();
+                self.readers = subtopologies
                     .flat_map(|it| it.inputs().map(|name| (name.clone(), Arc::clone(&it.id))))
                     .collect();
             }
@@ -88,13 +88,13 @@ impl StreamsGroup {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in ids {
             self.renew_session(context, &id);
-            self.watch_revocation(context, &id);
+            self.update_revocation_deadline(context, &id);
         }
     }
 
     /// Resolves the topology again. If the tasks changed, the next heartbeat starts a rebalance.
     pub(crate) fn topics_changed(&mut self, topics: &TopicsImage) {
-        self.layout = Layout::of(&self.topology, topics);
+        self.layout = Layout::resolve(&self.topology, topics);
         // A source topic can grow without changing the tasks, but it changes an endpoint's partitions.
         let sources = self
             .readers
@@ -259,7 +259,7 @@ impl StreamsGroup {
     }
 
     /// Starts or cancels the member's deadline for revoking tasks.
-    pub(super) fn watch_revocation(&mut self, context: &GroupContext<'_>, id: &str) {
+    pub(super) fn update_revocation_deadline(&mut self, context: &GroupContext<'_>, id: &str) {
         let member = &self.members[id];
         let due = after(context.now, member.metadata.rebalance_timeout_ms.into());
         match member.current.revoking.is_empty() {

@@ -206,7 +206,7 @@ impl StreamsGroup {
         }
         if let Some(next) = member.reconciled(self.target_epoch, owned, &self.ownership) {
             self.write(context, StreamsRecord::Current(id.clone(), Some(next)));
-            self.watch_revocation(context, id);
+            self.update_revocation_deadline(context, id);
         }
     }
 

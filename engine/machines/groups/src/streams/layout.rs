@@ -36,7 +36,7 @@ pub(super) struct TaskRange {
 type Counts<'a> = BTreeMap<&'a String, u32>;
 
 impl Layout {
-    pub(super) fn of(topology: &Topology, topics: &TopicsImage) -> Self {
+    pub(super) fn resolve(topology: &Topology, topics: &TopicsImage) -> Self {
         let mut layout = Self::default();
         let result = input_counts(topology, topics)
             .and_then(|counts| layout.derive_tasks(topology, &counts))
@@ -70,7 +70,7 @@ impl Layout {
         }
         match self.tasks.iter().map(|it| u64::from(it.count)).sum::<u64>() {
             ..=MAX_TASKS => Ok(()),
-            total => Err(incorrect(format!(
+            total => Err(incorrectly_partitioned(format!(
                 "the topology has {total} tasks, and the limit is {MAX_TASKS}"
             ))),
         }
@@ -82,13 +82,15 @@ impl Layout {
         topics: &TopicsImage,
     ) -> Result<(), Status> {
         let mut missing = BTreeMap::new();
-        let all = topology.subtopologies.iter();
-        for topic in all.flat_map(|it| it.repartition_sources.iter().chain(&it.changelogs)) {
+        let subtopologies = topology.subtopologies.iter();
+        for topic in
+            subtopologies.flat_map(|it| it.repartition_sources.iter().chain(&it.changelogs))
+        {
             let (name, required) = (&topic.name, self.partitions[&topic.name]);
             match topics.by_name.get(name).map(|it| it.partitions) {
                 Some(actual) if actual == required => {}
                 Some(actual) => {
-                    return Err(incorrect(format!(
+                    return Err(incorrectly_partitioned(format!(
                         "the internal topic {name} has {actual} partitions but needs {required}"
                     )));
                 }
@@ -103,7 +105,7 @@ impl Layout {
             ..topic.clone()
         };
         self.missing = next.map(sized).collect();
-        none_missing(
+        check_none_missing(
             StatusCode::MissingInternalTopics,
             "internal",
             &missing.into_keys().collect(),
@@ -116,7 +118,7 @@ fn input_counts<'a>(topology: &'a Topology, topics: &TopicsImage) -> Result<Coun
     let count = |name: &String| topics.by_name.get(name).map_or(0, |it| it.partitions);
     let sources = || topology.subtopologies.iter().flat_map(|it| &it.sources);
     let missing = sources().filter(|name| count(name) == 0).collect();
-    none_missing(StatusCode::MissingSourceTopics, "source", &missing)?;
+    check_none_missing(StatusCode::MissingSourceTopics, "source", &missing)?;
     let mut counts = topology.repartition_counts(count);
     counts.extend(sources().map(|name| (name, count(name))));
     for subtopology in &topology.subtopologies {
@@ -141,7 +143,7 @@ fn copartition<'a>(
     let count = match fixed.next() {
         Some(first) => match fixed.find(|other| counts[other] != counts[first]) {
             Some(other) => {
-                return Err(incorrect(format!(
+                return Err(incorrectly_partitioned(format!(
                     "joined topics need equal partition counts, but {first} has {} and {other} has {}",
                     counts[first], counts[other]
                 )));
@@ -154,22 +156,26 @@ fn copartition<'a>(
     Ok(())
 }
 
-fn none_missing(code: StatusCode, kind: &str, names: &BTreeSet<&String>) -> Result<(), Status> {
+fn check_none_missing(
+    code: StatusCode,
+    kind: &str,
+    names: &BTreeSet<&String>,
+) -> Result<(), Status> {
     let listed: Vec<_> = names
         .iter()
         .take(LISTED_NAMES)
         .map(|it| it.as_str())
         .collect();
-    let more = match names.len() {
+    let suffix = match names.len() {
         0 => return Ok(()),
         1..=LISTED_NAMES => String::new(),
         count => format!(" and {} more", count - LISTED_NAMES),
     };
-    let detail = format!("{kind} topics are missing: {}{more}", listed.join(", "));
+    let detail = format!("{kind} topics are missing: {}{suffix}", listed.join(", "));
     Err(Status { code, detail })
 }
 
-const fn incorrect(detail: String) -> Status {
+const fn incorrectly_partitioned(detail: String) -> Status {
     Status {
         code: StatusCode::IncorrectlyPartitionedTopics,
         detail,

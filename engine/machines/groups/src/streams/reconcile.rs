@@ -61,9 +61,9 @@ impl Member {
             assigned: current.assigned.without(&surplus),
             ..CurrentAssignment::default()
         };
-        let mut kept = next.assigned.active.clone();
+        let mut retained = next.assigned.active.clone();
         if may_run(&surplus) {
-            kept.extend(surplus.active.iter().cloned());
+            retained.extend(surplus.active.iter().cloned());
             next.state = MemberState::UnrevokedPartitions;
             next.revoking = surplus;
         } else {
@@ -72,7 +72,7 @@ impl Member {
         let since = current
             .active_since
             .iter()
-            .filter(|(task, _)| kept.contains(task));
+            .filter(|(task, _)| retained.contains(task));
         next.active_since
             .extend(since.map(|(task, epoch)| (task.clone(), *epoch)));
         (next != *current).then_some(next)
@@ -84,10 +84,10 @@ impl Member {
             next.previous_epoch = std::mem::replace(&mut next.epoch, epoch);
         }
         // The index still lists the tasks that this member has just revoked.
-        let own: BTreeSet<_> = self.current.tasks().collect();
+        let owned: BTreeSet<_> = self.current.tasks().collect();
         let in_process = ownership.by_process.get(&self.metadata.process);
         let is_free =
-            |task: &Task| own.contains(task) || in_process.is_none_or(|it| !it.contains(task));
+            |task: &Task| owned.contains(task) || in_process.is_none_or(|it| !it.contains(task));
         let desired = self.target.without(&next.assigned);
         for task in desired.active.into_iter().filter(is_free) {
             if self.current.active_since.contains_key(&task) || !ownership.active.contains(&task) {

@@ -146,9 +146,9 @@ fn decode<T: Structure>(mut value: Option<Reader<'_>>) -> Decoded<Option<T>> {
     value.as_mut().map(T::read).transpose()
 }
 
-fn write_all<T>(w: &mut Writer, all: &[T], write: impl Fn(&T, &mut Writer)) {
-    w.count(all.len());
-    all.iter().for_each(|it| write(it, w));
+fn write_all<T>(w: &mut Writer, items: &[T], write: impl Fn(&T, &mut Writer)) {
+    w.count(items.len());
+    items.iter().for_each(|it| write(it, w));
 }
 
 fn read_empty(r: &mut Reader<'_>) -> Decoded<()> {

@@ -37,13 +37,18 @@ impl StreamsOverrides {
 }
 
 impl StreamsSettings {
-    pub(crate) fn with(self, own: StreamsOverrides) -> Self {
-        let (interval, delay) = (own.heartbeat_interval_ms, own.initial_rebalance_delay_ms);
+    pub(crate) fn with(self, overrides: StreamsOverrides) -> Self {
+        let (interval, delay) = (
+            overrides.heartbeat_interval_ms,
+            overrides.initial_rebalance_delay_ms,
+        );
         Self {
-            session_timeout_ms: own.session_timeout_ms.unwrap_or(self.session_timeout_ms),
+            session_timeout_ms: overrides
+                .session_timeout_ms
+                .unwrap_or(self.session_timeout_ms),
             heartbeat_interval_ms: interval.unwrap_or(self.heartbeat_interval_ms),
             initial_rebalance_delay_ms: delay.unwrap_or(self.initial_rebalance_delay_ms),
-            standby_replicas: own.standby_replicas.unwrap_or(self.standby_replicas),
+            standby_replicas: overrides.standby_replicas.unwrap_or(self.standby_replicas),
             max_size: self.max_size,
         }
     }

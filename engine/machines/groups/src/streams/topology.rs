@@ -74,7 +74,7 @@ impl Topology {
         let invalid = |message| failure(ErrorCode::StreamsInvalidTopology, message);
         self.check().map_err(invalid)?;
         self.subtopologies
-            .sort_by(|a, b| order(&a.id).cmp(&order(&b.id)));
+            .sort_by(|a, b| sort_key(&a.id).cmp(&sort_key(&b.id)));
         for subtopology in &mut self.subtopologies {
             subtopology.repartition_sinks.sort();
             subtopology.copartition_groups.sort();
@@ -88,8 +88,9 @@ impl Topology {
 
     /// Returns the index of a subtopology in a normalized topology.
     pub(super) fn position(&self, id: &str) -> Option<usize> {
-        let all = &self.subtopologies;
-        all.binary_search_by_key(&order(id), |it| order(&it.id))
+        let subtopologies = &self.subtopologies;
+        subtopologies
+            .binary_search_by_key(&sort_key(id), |it| sort_key(&it.id))
             .ok()
     }
 
@@ -105,10 +106,10 @@ impl Topology {
         let mut writers = BTreeMap::<_, Vec<_>>::new();
         let mut largest = Vec::new();
         for (at, subtopology) in self.subtopologies.iter().enumerate() {
-            let mut known = subtopology.sources.iter().map(&source).max().unwrap_or(0);
+            let mut max_count = subtopology.sources.iter().map(&source).max().unwrap_or(0);
             for topic in &subtopology.repartition_sources {
                 counts.insert(&topic.name, topic.partitions);
-                known = known.max(topic.partitions);
+                max_count = max_count.max(topic.partitions);
                 if topic.partitions == 0 {
                     readers.insert(&topic.name, at);
                 }
@@ -116,7 +117,7 @@ impl Topology {
             for sink in &subtopology.repartition_sinks {
                 writers.entry(sink).or_default().push(at);
             }
-            largest.push(known);
+            largest.push(max_count);
         }
         let mut ready: BTreeSet<_> = (0..largest.len()).filter(|at| largest[*at] > 0).collect();
         while let Some(at) = ready.pop_first() {
@@ -199,9 +200,9 @@ impl Subtopology {
             ));
         }
         let is_valid = |group: &CopartitionGroup| {
-            let found = select(&self.sources, &group.sources).count()
+            let selected_count = select(&self.sources, &group.sources).count()
                 + select(&self.repartition_sources, &group.repartition_sources).count();
-            found == group.sources.len() + group.repartition_sources.len()
+            selected_count == group.sources.len() + group.repartition_sources.len()
         };
         match self.copartition_groups.iter().all(is_valid) {
             true => Ok(()),
@@ -218,6 +219,6 @@ pub(super) fn select<'a, T>(items: &'a [T], indexes: &'a [i16]) -> impl Iterator
 }
 
 /// Returns a key that sorts decimal ids numerically.
-const fn order(id: &str) -> (usize, &str) {
+const fn sort_key(id: &str) -> (usize, &str) {
     (id.len(), id)
 }

@@ -161,8 +161,8 @@ impl World {
                 assignment,
                 ..
             }) => {
-                let partitions =
-                    assignment.map(|all| all.into_iter().flat_map(|it| it.partitions).collect());
+                let partitions = assignment
+                    .map(|topics| topics.into_iter().flat_map(|it| it.partitions).collect());
                 Ok((member_epoch, heartbeat_interval_ms, partitions))
             }
             other => Err(code(other)),
@@ -315,7 +315,7 @@ fn a_reset_outlives_its_request_and_its_coordinator() {
 }
 
 #[test]
-fn state_epochs_never_go_back_and_no_state_outlives_its_group() {
+fn state_epochs_never_decrease_and_no_state_outlives_its_group() {
     for seed in 0..300 {
         let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
         let mut leaders = [(0, Delete); 2];
@@ -367,8 +367,8 @@ fn only_initialized_partitions_are_restored_and_a_deletion_fences_that() {
     world.operate(reset(5));
     let first = world.pending()[0];
     let restore = || ShareOperation::Restore(vec![first.log]);
-    let nothing = Some(Response::ShareChanges(Vec::new()));
-    assert_eq!(world.operate(restore()), nothing);
+    let no_changes = Some(Response::ShareChanges(Vec::new()));
+    assert_eq!(world.operate(restore()), no_changes);
     world.commit();
     let Some(Response::ShareChanges(restored)) = world.operate(restore()) else {
         panic!("no changes")
@@ -377,7 +377,7 @@ fn only_initialized_partitions_are_restored_and_a_deletion_fences_that() {
     assert_eq!(world.pending(), []);
     world.delete();
     assert!(world.pending()[0].state_epoch > restored[0].state_epoch);
-    assert_eq!(world.operate(restore()), nothing);
+    assert_eq!(world.operate(restore()), no_changes);
     world.commit();
     assert_eq!(code(world.operate(restore())), ErrorCode::GroupIdNotFound);
 }

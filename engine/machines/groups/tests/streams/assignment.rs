@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_groups::streams::StreamsHeartbeat;
 use millrace_model::ErrorCode;
 
-use crate::streams::rig::{Rig, Thread, reading, thread};
+use crate::streams::rig::{Rig, Thread, subtopology_reading, thread};
 
 fn assert_exclusive(threads: &[Thread], seed: u64) {
     let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
@@ -39,7 +39,9 @@ fn random_histories_keep_tasks_exclusive_and_converge() {
         let mut random = fastrand::Rng::with_seed(seed);
         let (stateful, mut stateless) = (random.u32(1..10), random.u32(1..5));
         let mut rig = Rig::stateful(stateful);
-        rig.topology.subtopologies.push(reading("1", &["plain"]));
+        rig.topology
+            .subtopologies
+            .push(subtopology_reading("1", &["plain"]));
         rig.set_topic("plain", stateless);
         let mut threads = vec![thread("a")];
         rig.settle(&mut threads);
@@ -113,7 +115,10 @@ fn random_histories_keep_tasks_exclusive_and_converge() {
 #[test]
 fn a_new_member_takes_an_equal_share_of_each_subtopology_and_nothing_else_moves() {
     let mut rig = Rig::new(
-        vec![reading("0", &["x"]), reading("1", &["y"])],
+        vec![
+            subtopology_reading("0", &["x"]),
+            subtopology_reading("1", &["y"]),
+        ],
         &[("x", 6), ("y", 6)],
     );
     let mut threads = vec![thread("a"), thread("b")];
@@ -124,28 +129,28 @@ fn a_new_member_takes_an_equal_share_of_each_subtopology_and_nothing_else_moves(
     for (old, new) in before.iter().zip(&threads) {
         assert!(new.running.active.is_subset(&old.running.active));
     }
-    let taken: Vec<_> = threads[2]
+    let assigned: Vec<_> = threads[2]
         .running
         .tasks()
         .map(|it| &*it.subtopology)
         .collect();
-    assert_eq!(taken, ["0", "0", "1", "1"]);
+    assert_eq!(assigned, ["0", "0", "1", "1"]);
 }
 
 #[test]
 fn a_task_fails_over_to_its_standby() {
-    for leaver in 0..4 {
+    for leaving_index in 0..4 {
         let mut rig = Rig::stateful(4);
         rig.settings.streams.standby_replicas = 1;
         rig.reload();
         let mut threads = ["a", "b", "c", "d"].map(thread).to_vec();
         rig.settle(&mut threads);
-        let gone = threads.remove(leaver);
-        let task = gone.running.active.first().unwrap();
+        let departed = threads.remove(leaving_index);
+        let task = departed.running.active.first().unwrap();
         let standby = threads
             .iter()
             .position(|it| it.running.standby.contains(task));
-        rig.leave(&gone);
+        rig.leave(&departed);
         rig.settle(&mut threads);
         assert!(threads[standby.unwrap()].running.active.contains(task));
     }

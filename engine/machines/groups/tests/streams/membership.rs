@@ -10,11 +10,11 @@ use millrace_model::ErrorCode::{
 };
 use millrace_model::{ProducerEpoch, ProducerId};
 
-use crate::streams::rig::{REBALANCE_TIMEOUT_MS, Rig, codes, reading, thread};
+use crate::streams::rig::{REBALANCE_TIMEOUT_MS, Rig, codes, subtopology_reading, thread};
 
 type Fault = fn(&mut StreamsHeartbeat);
 
-fn own(request: &mut StreamsHeartbeat, subtopology: &str, partition: u32) {
+fn set_owned_task(request: &mut StreamsHeartbeat, subtopology: &str, partition: u32) {
     let task = Task {
         subtopology: subtopology.into(),
         partition,
@@ -29,23 +29,35 @@ fn invalid_heartbeats_are_rejected() {
     rig.reload();
     let join = rig.request(&a);
     rig.beat(&mut a);
-    let later = rig.request(&a);
+    let later_request = rig.request(&a);
     let cases: [(_, Fault, ErrorCode); 15] = [
         (&join, |it| drop(it.topology.take()), InvalidRequest),
         (&join, |it| drop(it.process.take()), InvalidRequest),
         (&join, |it| it.rebalance_timeout_ms = None, InvalidRequest),
-        (&join, |it| own(it, "0", 0), InvalidRequest),
+        (&join, |it| set_owned_task(it, "0", 0), InvalidRequest),
         (&join, |it| it.member.clear(), InvalidRequest),
         (&join, |it| it.member = "m".repeat(256), InvalidRequest),
         (&join, |it| it.member_epoch = 1, InvalidRequest),
         (&join, |it| it.member.push('2'), GroupMaxSizeReached),
-        (&later, |it| own(it, "0", 2), InvalidRequest),
-        (&later, |it| own(it, "1", 0), InvalidRequest),
-        (&later, |it| it.process = Some("b".into()), InvalidRequest),
-        (&later, |it| it.member_epoch = -2, InvalidRequest),
-        (&later, |it| it.member_epoch += 1, FencedMemberEpoch),
-        (&later, |it| it.member.push('2'), UnknownMemberId),
-        (&later, |it| it.group.push('2'), GroupIdNotFound),
+        (
+            &later_request,
+            |it| set_owned_task(it, "0", 2),
+            InvalidRequest,
+        ),
+        (
+            &later_request,
+            |it| set_owned_task(it, "1", 0),
+            InvalidRequest,
+        ),
+        (
+            &later_request,
+            |it| it.process = Some("b".into()),
+            InvalidRequest,
+        ),
+        (&later_request, |it| it.member_epoch = -2, InvalidRequest),
+        (&later_request, |it| it.member_epoch += 1, FencedMemberEpoch),
+        (&later_request, |it| it.member.push('2'), UnknownMemberId),
+        (&later_request, |it| it.group.push('2'), GroupIdNotFound),
     ];
     for (request, fault, code) in cases {
         let mut request = request.clone();
@@ -61,7 +73,7 @@ fn the_topology_changes_only_after_the_group_is_deleted() {
     rig.beat(&mut thread("a"));
     assert_eq!(rig.call(delete.clone()), Err(NonEmptyGroup));
     rig.leave(&thread("a"));
-    rig.topology.subtopologies = vec![reading("0", &["in"])];
+    rig.topology.subtopologies = vec![subtopology_reading("0", &["in"])];
     assert_eq!(rig.try_beat(&mut thread("a")), Err(InvalidRequest));
     rig.call(delete).unwrap();
     rig.reload();

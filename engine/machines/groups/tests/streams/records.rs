@@ -56,9 +56,9 @@ fn a_damaged_record_is_rejected_or_survives_a_round_trip() {
                 damaged[random.usize(..value.len())] = random.u8(..) >> random.u8(..8);
             }
             if let Ok(record) = GroupRecord::decode(&key, Some(&damaged)) {
-                let again = record.encode();
+                let reencoded = record.encode();
                 assert_eq!(
-                    GroupRecord::decode(&again.key, again.value.as_deref()),
+                    GroupRecord::decode(&reencoded.key, reencoded.value.as_deref()),
                     Ok(record)
                 );
             }

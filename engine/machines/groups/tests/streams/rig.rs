@@ -36,7 +36,7 @@ pub(crate) fn thread(id: &str) -> Thread {
     }
 }
 
-pub(crate) fn internal(name: &str, partitions: u32) -> InternalTopic {
+pub(crate) fn internal_topic(name: &str, partitions: u32) -> InternalTopic {
     InternalTopic {
         name: name.to_owned(),
         partitions,
@@ -44,7 +44,7 @@ pub(crate) fn internal(name: &str, partitions: u32) -> InternalTopic {
     }
 }
 
-pub(crate) fn reading(id: &str, sources: &[&str]) -> Subtopology {
+pub(crate) fn subtopology_reading(id: &str, sources: &[&str]) -> Subtopology {
     Subtopology {
         id: id.into(),
         sources: sources.iter().map(|it| (*it).to_owned()).collect(),
@@ -81,8 +81,8 @@ impl Rig {
     /// Returns a rig with one stateful subtopology that reads the topic `in`.
     pub(crate) fn stateful(partitions: u32) -> Self {
         let subtopology = Subtopology {
-            changelogs: vec![internal("log", 0)],
-            ..reading("0", &["in"])
+            changelogs: vec![internal_topic("log", 0)],
+            ..subtopology_reading("0", &["in"])
         };
         Self::new(
             vec![subtopology],

@@ -5,22 +5,22 @@ use millrace_groups::streams::StatusCode::*;
 use millrace_groups::streams::{CopartitionGroup, MAX_TASKS, Subtopology};
 use millrace_model::ErrorCode;
 
-use crate::streams::rig::{Rig, codes, internal, reading, thread};
+use crate::streams::rig::{Rig, codes, internal_topic, subtopology_reading, thread};
 
 /// Returns a topology that repartitions `x` through `r`, and joins it with `y` in a state store.
 fn join() -> Vec<Subtopology> {
     let first = Subtopology {
         repartition_sinks: vec!["r".to_owned()],
-        ..reading("0", &["x"])
+        ..subtopology_reading("0", &["x"])
     };
     let second = Subtopology {
-        repartition_sources: vec![internal("r", 0)],
-        changelogs: vec![internal("log", 0)],
+        repartition_sources: vec![internal_topic("r", 0)],
+        changelogs: vec![internal_topic("log", 0)],
         copartition_groups: vec![CopartitionGroup {
             sources: vec![0],
             repartition_sources: vec![0],
         }],
-        ..reading("1", &["y"])
+        ..subtopology_reading("1", &["y"])
     };
     vec![first, second]
 }
@@ -36,7 +36,7 @@ fn tasks_are_assigned_only_while_all_topics_fit() {
     assert_eq!(codes(&response), [MissingInternalTopics]);
     assert_eq!(
         response.missing_topics,
-        [internal("log", 3), internal("r", 3)]
+        [internal_topic("log", 3), internal_topic("r", 3)]
     );
     assert_eq!(
         (rig.describe().state, a.running.active.len()),
@@ -60,17 +60,19 @@ fn partition_counts_propagate_through_chains_and_cycles() {
     let mut topology = join();
     topology[1].copartition_groups.clear();
     topology[1].repartition_sinks.push("back".to_owned());
-    topology[0].repartition_sources.push(internal("back", 0));
+    topology[0]
+        .repartition_sources
+        .push(internal_topic("back", 0));
     let response = Rig::new(topology, &[("x", 4), ("y", 3)]).beat(&mut thread("a"));
     assert_eq!(
         response.missing_topics,
-        ["back", "log", "r"].map(|it| internal(it, 4))
+        ["back", "log", "r"].map(|it| internal_topic(it, 4))
     );
 }
 
 #[test]
 fn unequal_joined_topics_and_too_many_tasks_are_reported() {
-    let mut direct = reading("0", &["x", "y"]);
+    let mut direct = subtopology_reading("0", &["x", "y"]);
     direct.copartition_groups.push(CopartitionGroup {
         sources: vec![0, 1],
         ..Default::default()
@@ -78,7 +80,11 @@ fn unequal_joined_topics_and_too_many_tasks_are_reported() {
     let mut explicit = join();
     explicit[1].repartition_sources[0].partitions = 4;
     let topics = [("x", 4), ("y", 3), ("huge", MAX_TASKS as u32 + 1)];
-    for topology in [vec![direct], explicit, vec![reading("0", &["huge"])]] {
+    for topology in [
+        vec![direct],
+        explicit,
+        vec![subtopology_reading("0", &["huge"])],
+    ] {
         let response = Rig::new(topology, &topics).beat(&mut thread("a"));
         assert_eq!(codes(&response), [IncorrectlyPartitionedTopics]);
         assert_eq!(response.missing_topics, []);
@@ -111,7 +117,10 @@ fn an_invalid_topology_creates_no_group() {
 
 #[test]
 fn endpoints_list_existing_partitions_after_each_change_and_load() {
-    let mut rig = Rig::new(vec![reading("0", &["x", "y"])], &[("x", 2), ("y", 1)]);
+    let mut rig = Rig::new(
+        vec![subtopology_reading("0", &["x", "y"])],
+        &[("x", 2), ("y", 1)],
+    );
     let mut threads = ["a1", "a2"].map(thread);
     rig.settle(&mut threads);
     let mut partitions = |rig: &mut Rig| {

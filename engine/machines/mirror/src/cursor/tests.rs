@@ -36,7 +36,7 @@ fn plan_twice<'a>(
     cursor.plan(records, source, local)
 }
 
-fn after(last: &[u8]) -> Cursor {
+fn cursor_after(last: &[u8]) -> Cursor {
     Cursor::new(next_offset(&header(last)), Some(header(last)))
 }
 
@@ -54,7 +54,7 @@ fn gaps_and_empty_batches_are_filled_and_a_partial_batch_waits() {
     let empty = empty_batch(Offset(6)..Offset(9));
     let mut records = [batch(0, "a"), batch(4, "b"), empty, batch(9, "c")].concat();
     records.pop();
-    let mut cursor = after(&batch(0, "a"));
+    let mut cursor = cursor_after(&batch(0, "a"));
     assert_eq!(cursor.fetch_offset(), Offset(1));
     let plan = cursor.plan(&records, source(0, 11), LocalLog::default());
     assert_eq!(describe(&plan), "fill 2..4, copy 4, fill 6..9");
@@ -100,7 +100,7 @@ fn markers_of_open_transactions_must_fit_a_deleted_range() {
             is_overdue: true,
             open_transactions,
         };
-        let mut cursor = after(&batch(0, "a"));
+        let mut cursor = cursor_after(&batch(0, "a"));
         cursor.out_of_range(source(4, 6)).unwrap();
         let plan = cursor.plan(&records, source(4, 6), local);
         assert_eq!(describe(&plan), expected);
@@ -111,7 +111,7 @@ fn markers_of_open_transactions_must_fit_a_deleted_range() {
 
 #[test]
 fn faults_stop_the_plan_where_they_are() {
-    let with = |at: usize, byte| {
+    let with_byte = |at: usize, byte| {
         let mut bytes = batch(4, "c");
         bytes[at] = byte;
         [batch(0, "a"), batch(2, "b"), bytes].concat()
@@ -121,21 +121,21 @@ fn faults_stop_the_plan_where_they_are() {
         ..LocalLog::default()
     };
     for (records, steps, fault) in [
-        (with(16, 1), "copy 2", "message format 1"),
-        (with(70, 0xff), "copy 2", "CRC"),
-        (with(7, 3), "copy 2", "other records at offset 3"),
-        (with(7, 5), "copy 2", "compacted offset 4"),
+        (with_byte(16, 1), "copy 2", "message format 1"),
+        (with_byte(70, 0xff), "copy 2", "CRC"),
+        (with_byte(7, 3), "copy 2", "other records at offset 3"),
+        (with_byte(7, 5), "copy 2", "compacted offset 4"),
         (batch(0, "x"), "", "other records at offset 1"),
         (batch(1, "a"), "", "other records at offset 1"),
     ] {
-        let plan = plan_twice(after(&batch(0, "a")), &records, source(0, 9), local);
+        let plan = plan_twice(cursor_after(&batch(0, "a")), &records, source(0, 9), local);
         assert_eq!(describe(&plan), steps);
         assert!(
             plan.fault.as_ref().unwrap().to_string().contains(fault),
             "{plan:?}"
         );
     }
-    let plan = after(&batch(0, "a")).plan(&[], source(0, 0), local);
+    let plan = cursor_after(&batch(0, "a")).plan(&[], source(0, 0), local);
     assert!(matches!(plan.fault, Some(Fault::Shorter { .. })));
 }
 
@@ -164,10 +164,13 @@ fn a_damaged_base_offset_is_not_treated_as_a_gap() {
 
 #[test]
 fn a_missing_batch_is_a_difference_unless_the_topic_is_compacted() {
-    let all = [batch(0, "a"), batch(2, "b")].map(|it| header(&it));
-    assert_eq!(compare(&all, &all, false).equal, 4);
-    assert_eq!(compare(&all, &all[1..], false).difference, Some(Offset(0)));
-    let compacted = compare(&all, &all[1..], true);
+    let headers = [batch(0, "a"), batch(2, "b")].map(|it| header(&it));
+    assert_eq!(compare(&headers, &headers, false).equal, 4);
+    assert_eq!(
+        compare(&headers, &headers[1..], false).difference,
+        Some(Offset(0))
+    );
+    let compacted = compare(&headers, &headers[1..], true);
     assert_eq!((compacted.compacted, compacted.difference), (1, None));
 }
 

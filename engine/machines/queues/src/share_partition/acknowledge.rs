@@ -82,21 +82,21 @@ impl SharePartition {
             return Err(AcknowledgeError::Malformed);
         }
         let start = self.ranges.start().max(self.log_start);
-        let mut held = Vec::new();
+        let mut locked = Vec::new();
         for Acknowledgement { offsets, kind } in acknowledgements {
             if *kind == AcknowledgeType::Renew && !context.settings.allows_renewal {
                 return Err(AcknowledgeError::RenewalDisabled);
             }
             let deleted = self.ranges.within(offsets.start..offsets.end.min(start));
-            let deleted = deleted.filter(|(_, state)| is_held(state, member));
-            held.extend(deleted.map(|(part, state)| (part, state.clone(), *kind)));
+            let deleted = deleted.filter(|(_, state)| is_locked_by(state, member));
+            locked.extend(deleted.map(|(part, state)| (part, state.clone(), *kind)));
             let mut next = offsets.start.max(start);
             for (part, state) in self.ranges.within(next..offsets.end) {
-                if part.start > next || !is_held(state, member) {
+                if part.start > next || !is_locked_by(state, member) {
                     break;
                 }
                 next = part.end;
-                held.push((part, state.clone(), *kind));
+                locked.push((part, state.clone(), *kind));
             }
             if next < offsets.end {
                 return Err(match next >= self.ranges.end() {
@@ -106,7 +106,7 @@ impl SharePartition {
                 });
             }
         }
-        for (offsets, state, kind) in held {
+        for (offsets, state, kind) in locked {
             self.apply(offsets, state, kind, context);
         }
         Ok(())
@@ -139,7 +139,7 @@ impl SharePartition {
     }
 }
 
-fn is_held(state: &RecordState, member: &str) -> bool {
+fn is_locked_by(state: &RecordState, member: &str) -> bool {
     matches!(&state.phase, Phase::Acquired(lock)
         if *lock.holder.member == *member || is_planted(Planted::HolderNotCompared))
 }

@@ -89,8 +89,8 @@ impl Acquisition {
 
     /// Returns the number of records that it still wants.
     pub fn remaining(&self) -> u64 {
-        let wanted = self.limit.min(self.request.max_records.into());
-        wanted.saturating_sub(self.records)
+        let max_records = self.limit.min(self.request.max_records.into());
+        max_records.saturating_sub(self.records)
     }
 
     /// Returns whether it holds a record's last delivery, which must be alone in its response.
@@ -155,9 +155,9 @@ impl SharePartition {
             return None;
         }
         let settings = &context.settings;
-        let mut taken: Option<Range<Offset>> = None;
+        let mut acquired: Option<Range<Offset>> = None;
         while acquisition.records < acquisition.limit
-            && let from = taken.as_ref().map_or(batch.start, |it| it.end)
+            && let from = acquired.as_ref().map_or(batch.start, |it| it.end)
             && let Some((available, count)) = self.available_from(from, settings)
             && available.start < batch.end
         {
@@ -165,7 +165,7 @@ impl SharePartition {
             let len = width(&(start..available.end.min(batch.end)));
             let free = self.free_locks(settings);
             // A batch that is split between consumers must be sent to each of them.
-            if taken.is_none()
+            if acquired.is_none()
                 && acquisition.records > 0
                 && acquisition.request.mode == AcquireMode::WholeBatches
                 && len > free.min(acquisition.share - acquisition.records)
@@ -189,9 +189,9 @@ impl SharePartition {
             self.has_acquired = true;
             self.activity.acquired += len;
             acquisition.push(start..end, count);
-            taken.get_or_insert(start..end).end = end;
+            acquired.get_or_insert(start..end).end = end;
         }
-        taken
+        acquired
     }
 
     /// Returns the lowest offset within `offsets` that can be acquired now.

@@ -157,7 +157,7 @@ impl SharePartition {
     }
 
     /// Finishes records whose dead letters are committed. Returns how many were pending.
-    pub fn archived(&mut self, offsets: Range<Offset>) -> u64 {
+    pub fn mark_archived(&mut self, offsets: Range<Offset>) -> u64 {
         self.finish_if(offsets, |phase| matches!(phase, Phase::Archiving(_)))
     }
 

@@ -93,11 +93,11 @@ impl SharePartition {
     fn coalesce_dirty(&mut self) {
         self.dirty.sort_unstable_by_key(|it| it.start);
         self.dirty.dedup_by(|next, previous| {
-            let touches = next.start <= previous.end;
-            if touches {
+            let is_adjacent = next.start <= previous.end;
+            if is_adjacent {
                 previous.end = previous.end.max(next.end);
             }
-            touches
+            is_adjacent
         });
     }
 }

@@ -17,8 +17,8 @@ use millrace_queues::{AcknowledgeType, Holder, Settings};
 /// The violated rule.
 pub(crate) type Verdict = Result<(), &'static str>;
 
-pub(crate) fn require(holds: bool, rule: &'static str) -> Verdict {
-    holds.then_some(()).ok_or(rule)
+pub(crate) fn require(condition: bool, rule: &'static str) -> Verdict {
+    condition.then_some(()).ok_or(rule)
 }
 
 #[derive(Default)]
@@ -26,10 +26,10 @@ struct Record {
     /// The latest delivery in each leader epoch.
     deliveries: BTreeMap<u32, Delivery>,
     /// From which leader epoch on, and until when, confirmations forbid a delivery.
-    promises: Vec<(u32, i64)>,
+    guarantees: Vec<(u32, i64)>,
     is_accepted: bool,
     may_be_dead: bool,
-    has_letter: bool,
+    has_dead_letter: bool,
 }
 
 struct Delivery {
@@ -40,7 +40,7 @@ struct Delivery {
 
 /// The leader epoch and the time of an observation.
 #[derive(Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct ObservationTime {
     pub(crate) epoch: u32,
     pub(crate) now: i64,
 }
@@ -61,15 +61,15 @@ impl Checker {
         }
     }
 
-    pub(crate) fn delivered(
+    pub(crate) fn record_delivery(
         &mut self,
-        at: Moment,
+        at: ObservationTime,
         id: u64,
         holder: &Holder,
         count: u16,
     ) -> Verdict {
         let record = self.records.entry(id).or_default();
-        for &(_, until) in record.promises.iter().filter(|it| it.0 <= at.epoch) {
+        for &(_, until) in record.guarantees.iter().filter(|it| it.0 <= at.epoch) {
             require(until < i64::MAX, "(b) delivered after a confirmed verdict")?;
             require(until <= at.now, "delivered during its backoff")?;
         }
@@ -93,7 +93,7 @@ impl Checker {
         )
     }
 
-    pub(crate) fn holds(&self, at: Moment, id: u64, member: &str) -> bool {
+    pub(crate) fn holds_lock(&self, at: ObservationTime, id: u64, member: &str) -> bool {
         let delivery = self
             .records
             .get(&id)
@@ -102,7 +102,12 @@ impl Checker {
     }
 
     /// Records a verdict on a held record. Returns until when its confirmation forbids a delivery.
-    pub(crate) fn acknowledged(&mut self, at: Moment, id: u64, kind: AcknowledgeType) -> i64 {
+    pub(crate) fn record_acknowledgement(
+        &mut self,
+        at: ObservationTime,
+        id: u64,
+        kind: AcknowledgeType,
+    ) -> i64 {
         let record = self.records.get_mut(&id).unwrap();
         let delivery = record.deliveries.get_mut(&at.epoch).unwrap();
         delivery.locked_until = 0;
@@ -121,29 +126,35 @@ impl Checker {
         i64::MAX
     }
 
-    pub(crate) fn confirmed(&mut self, epoch: u32, promises: &[(u64, i64)], start: u64) {
-        for &(id, until) in promises {
+    pub(crate) fn record_confirmation(
+        &mut self,
+        epoch: u32,
+        guarantees: &[(u64, i64)],
+        start: u64,
+    ) {
+        for &(id, until) in guarantees {
             self.records
                 .entry(id)
                 .or_default()
-                .promises
+                .guarantees
                 .push((epoch, until));
         }
         self.confirmed_start = self.confirmed_start.max(start);
     }
 
     pub(crate) fn session_ended(&mut self, epoch: u32, holder: &Holder) {
-        let all = self
+        let deliveries = self
             .records
             .values_mut()
             .filter_map(|it| it.deliveries.get_mut(&epoch));
-        all.filter(|it| it.holder == *holder)
+        deliveries
+            .filter(|it| it.holder == *holder)
             .for_each(|it| it.locked_until = 0);
     }
 
-    pub(crate) fn letter_written(&mut self, id: u64) -> Verdict {
+    pub(crate) fn record_dead_letter(&mut self, id: u64) -> Verdict {
         let record = self.records.entry(id).or_default();
-        record.has_letter = true;
+        record.has_dead_letter = true;
         require(record.may_be_dead, "(c) a dead letter for a live record")
     }
 
@@ -155,7 +166,9 @@ impl Checker {
     /// An unclean election has lost committed share state, which voids the confirmations.
     pub(crate) fn state_lost(&mut self) {
         self.confirmed_start = 0;
-        self.records.values_mut().for_each(|it| it.promises.clear());
+        self.records
+            .values_mut()
+            .for_each(|it| it.guarantees.clear());
     }
 
     pub(crate) fn check_start(&self, start: u64) -> Verdict {
@@ -167,7 +180,7 @@ impl Checker {
 
     pub(crate) fn check_finished(&self, id: u64) -> Verdict {
         let is_dead =
-            |it: &Record| it.has_letter || it.may_be_dead && !self.settings.has_dead_letters;
+            |it: &Record| it.has_dead_letter || it.may_be_dead && !self.settings.has_dead_letters;
         let is_finished = self
             .records
             .get(&id)

@@ -54,15 +54,17 @@ impl Fixture {
     fn fetch(&mut self, end: u64) -> Vec<(Range<u64>, u16)> {
         self.state.tick(&self.context);
         let settings = &self.context.settings;
-        let (mut taken, mut from) = (Acquisition::new(self.request.clone(), settings), Offset(0));
-        while taken.remaining() > 0
+        let (mut acquisition, mut from) =
+            (Acquisition::new(self.request.clone(), settings), Offset(0));
+        while acquisition.remaining() > 0
             && let Some(Offset(next)) = self.state.next_available(from..Offset(end), settings)
         {
             let base = Offset(next - next % self.batch_len);
             from = base.plus(self.batch_len);
-            self.state.acquire(&mut taken, base..from, &self.context);
+            self.state
+                .acquire(&mut acquisition, base..from, &self.context);
         }
-        let ranges = taken.into_ranges().into_iter();
+        let ranges = acquisition.into_ranges().into_iter();
         ranges
             .map(|it| (it.offsets.start.0..it.offsets.end.0, it.delivery_count))
             .collect()
@@ -174,7 +176,7 @@ fn the_end_of_a_session_causes_backoff_from_the_second_delivery() {
 }
 
 #[test]
-fn at_the_range_limit_only_redeliveries_are_made() {
+fn only_redeliveries_happen_at_the_range_limit() {
     let mut it = Fixture::new(2);
     it.context.settings.has_dead_letters = true;
     it.request.max_records = 2;
@@ -188,7 +190,7 @@ fn at_the_range_limit_only_redeliveries_are_made() {
     assert_eq!(it.fetch(2 * end), []);
     it.ack(&[(0..2, Release)]).unwrap();
     assert_eq!(it.fetch(2 * end), [(0..2, 2)]);
-    it.state.archived(Offset(2)..Offset(3));
+    it.state.mark_archived(Offset(2)..Offset(3));
     assert_eq!(it.fetch(2 * end), [(end..end + 2, 1)]);
 }
 

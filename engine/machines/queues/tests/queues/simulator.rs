@@ -12,7 +12,7 @@ use millrace_model::{LeaderEpoch, LeaderEpochs, Offset, Timestamp};
 use millrace_queues::AcknowledgeType::{Accept, Reject, Release, Renew};
 use millrace_queues::*;
 
-use crate::checker::{Checker, Moment, Verdict, require};
+use crate::checker::{Checker, ObservationTime, Verdict, require};
 
 const STEPS: usize = 400;
 const GROUPS: [&str; 2] = ["g", "h"];
@@ -51,7 +51,7 @@ struct Leader {
 struct Response {
     write: WriteId,
     checker: (usize, StateEpoch),
-    promises: Vec<(u64, i64)>,
+    guarantees: Vec<(u64, i64)>,
     start: u64,
 }
 
@@ -67,7 +67,7 @@ struct World {
     /// Replicas that left the ISR at some time.
     outdated: [Replica; 2],
     /// The coordinator's state epoch for each group. Multiples of 4 are deletions.
-    intended: [u64; 2],
+    target_epochs: [u64; 2],
     checkers: BTreeMap<(usize, StateEpoch), Checker>,
 }
 
@@ -96,7 +96,7 @@ impl World {
             leader: Leader::default(),
             replaced: None,
             outdated: Default::default(),
-            intended: [1; 2],
+            target_epochs: [1; 2],
             checkers: BTreeMap::new(),
         };
         world.elect(Replica::default());
@@ -118,7 +118,7 @@ impl World {
             100..145 => self.replicate(),
             145..165 => self.produce(),
             165..178 => self.now += self.rng.i64(0..80),
-            178..184 => self.write_letters(group)?,
+            178..184 => self.write_dead_letters(group)?,
             184..191 => self.initialize(group),
             191..195 => self.fail_over(),
             195..197 => self.outdated[self.rng.usize(..2)] = self.leader.logs.clone(),
@@ -135,7 +135,7 @@ impl World {
         let logs = &mut self.leader.logs;
         let offset = self.rng.u64(logs.log_start.0..=logs.records.len() as u64);
         match self.rng.u8(..8) {
-            0 => self.intended[group] += 1,
+            0 => self.target_epochs[group] += 1,
             1 => logs.log_start = Offset(offset),
             2..4 => {
                 // A power loss with write.caching loses records, but no committed share state.
@@ -224,7 +224,10 @@ impl World {
 
     /// Delivers the coordinator's current request, or a delayed one.
     fn initialize(&mut self, group: usize) {
-        let (epoch, end) = (self.intended[group] - self.rng.u64(..4) / 3, self.end());
+        let (epoch, end) = (
+            self.target_epochs[group] - self.rng.u64(..4) / 3,
+            self.end(),
+        );
         let start = (!epoch.is_multiple_of(4)).then_some(Offset::ZERO);
         let _ = self
             .leader
@@ -269,7 +272,7 @@ impl World {
             self.checkers
                 .get_mut(&it.checker)
                 .unwrap()
-                .confirmed(*epoch, &it.promises, it.start);
+                .record_confirmation(*epoch, &it.guarantees, it.start);
         }
     }
 
@@ -290,13 +293,14 @@ impl World {
             _ if self.leader.delivered.is_empty() => Ok(()),
             _ => {
                 let delivered = &mut self.leader.delivered;
-                let (group, holder, all) = delivered.swap_remove(self.rng.usize(..delivered.len()));
-                let start = Offset(self.rng.u64(all.start.0..all.end.0));
+                let (group, holder, acquired) =
+                    delivered.swap_remove(self.rng.usize(..delivered.len()));
+                let start = Offset(self.rng.u64(acquired.start.0..acquired.end.0));
                 let kind =
                     [Accept, Accept, Accept, Release, Release, Reject, Renew][self.rng.usize(..7)];
-                let rest = all.start..if kind == Renew { all.end } else { start };
+                let rest = acquired.start..if kind == Renew { acquired.end } else { start };
                 delivered.extend((!rest.is_empty()).then(|| (group, holder.clone(), rest)));
-                self.acknowledge(group, &holder, start..all.end, kind)
+                self.acknowledge(group, &holder, start..acquired.end, kind)
             }
         }
     }
@@ -312,8 +316,8 @@ impl World {
             sessions: self.rng.usize(1..4),
             is_first: self.rng.u8(..4) > 0,
         };
-        let (mut taken, mut from) = (Acquisition::new(request, &self.settings), Offset::ZERO);
-        while taken.remaining() > 0
+        let (mut acquisition, mut from) = (Acquisition::new(request, &self.settings), Offset::ZERO);
+        while acquisition.remaining() > 0
             && let Some(Some(next)) = self.update(group, |it, context| {
                 it.next_available(from..end, &context.settings)
             })
@@ -322,7 +326,7 @@ impl World {
             from = batch.end;
             self.update(group, |it, context| match is_hole {
                 true => it.skip(batch) > 0,
-                false => it.acquire(&mut taken, batch, context).is_some(),
+                false => it.acquire(&mut acquisition, batch, context).is_some(),
             });
         }
         if self.rng.u8(..8) == 0 {
@@ -332,16 +336,16 @@ impl World {
         for AcquiredRange {
             offsets,
             delivery_count,
-        } in taken.into_ranges()
+        } in acquisition.into_ranges()
         {
             require(
                 offsets.start >= self.leader.logs.log_start,
                 "a deleted record was delivered",
             )?;
             for offset in offsets.start.0..offsets.end.0 {
-                let (at, id) = (self.moment(), self.record(offset).id);
+                let (at, id) = (self.observation_time(), self.record(offset).id);
                 self.checker(group)
-                    .delivered(at, id, holder, delivery_count)?;
+                    .record_delivery(at, id, holder, delivery_count)?;
             }
             self.leader.delivered.push((group, holder.clone(), offsets));
         }
@@ -362,21 +366,23 @@ impl World {
         let ids: Vec<_> = (first.0..offsets.end.0)
             .map(|it| self.record(it).id)
             .collect();
-        let (at, list) = (self.moment(), [Acknowledgement { offsets, kind }]);
+        let (at, list) = (self.observation_time(), [Acknowledgement { offsets, kind }]);
         let result = self.update(group, |it, context| {
             it.acknowledge(&holder.member, &list, context)
         });
         let checker = self.checker(group);
-        let holds = ids.iter().all(|id| checker.holds(at, *id, &holder.member));
+        let holds_locks = ids
+            .iter()
+            .all(|id| checker.holds_lock(at, *id, &holder.member));
         require(
-            result.unwrap().is_ok() == holds,
+            result.unwrap().is_ok() == holds_locks,
             "(a) exactly the holder may acknowledge",
         )?;
-        if holds {
+        if holds_locks {
             let response = Response {
-                promises: ids
+                guarantees: ids
                     .iter()
-                    .map(|id| (*id, checker.acknowledged(at, *id, kind)))
+                    .map(|id| (*id, checker.record_acknowledgement(at, *id, kind)))
                     .collect(),
                 start: self.summary(group).unwrap().start.0,
                 write: self.leader.state.barrier(),
@@ -387,23 +393,23 @@ impl World {
         Ok(())
     }
 
-    fn write_letters(&mut self, group: usize) -> Verdict {
+    fn write_dead_letters(&mut self, group: usize) -> Verdict {
         if let Some(Some(DeadRange { offsets, .. })) =
             self.update(group, |it, _| it.archiving().next())
             && self.leader.state.is_committed(self.leader.state.barrier())
         {
             for offset in offsets.start.max(self.leader.logs.log_start).0..offsets.end.0 {
                 let id = self.record(offset).id;
-                self.checker(group).letter_written(id)?;
+                self.checker(group).record_dead_letter(id)?;
             }
-            self.update(group, |it, _| it.archived(offsets));
+            self.update(group, |it, _| it.mark_archived(offsets));
         }
         Ok(())
     }
 
     /// Consumes everything without faults, and checks that no record was lost.
     fn drain(&mut self, group: usize) -> Verdict {
-        self.intended[group] += u64::from(self.intended[group].is_multiple_of(4));
+        self.target_epochs[group] += u64::from(self.target_epochs[group].is_multiple_of(4));
         let holder = Holder {
             session: 9,
             member: "z".into(),
@@ -419,7 +425,7 @@ impl World {
                 self.acknowledge(group, &holder, offsets, Accept)?;
             }
             self.replicate();
-            self.write_letters(group)?;
+            self.write_dead_letters(group)?;
         }
         let records = self.leader.logs.records[self.leader.logs.log_start.0 as usize..].to_vec();
         let checker = self.checker(group);
@@ -459,8 +465,8 @@ impl World {
             .or_insert_with(|| Checker::new(self.settings))
     }
 
-    fn moment(&self) -> Moment {
-        Moment {
+    fn observation_time(&self) -> ObservationTime {
+        ObservationTime {
             epoch: self.leader.epoch,
             now: self.now,
         }

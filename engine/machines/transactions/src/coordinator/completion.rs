@@ -15,7 +15,7 @@ impl Coordinator {
         };
         match transaction.partitions().is_empty() {
             true => self.complete(now, id, effects),
-            false => self.markers.need(id, transaction.partitions()),
+            false => self.markers.enqueue(id, transaction.partitions()),
         }
     }
 
@@ -27,25 +27,25 @@ impl Coordinator {
         codes: &[ErrorCode],
         effects: &mut Vec<Effect>,
     ) {
-        let Some(responded) = self.markers.classify_response(marker, codes) else {
+        let Some(result) = self.markers.classify_response(marker, codes) else {
             return;
         };
-        let id = responded.transactional_id;
-        self.marked(now, &id, &responded.done, effects);
+        let id = result.transactional_id;
+        self.marked(now, &id, &result.done, effects);
         let Some(transaction) = self.transactions.get_mut(&id) else {
             return;
         };
-        match responded.given_up {
-            Some(code) if !transaction.is_given_up => {
-                transaction.is_given_up = true;
-                self.markers.give_up(&id);
-                effects.push(Effect::GaveUp {
+        match result.fatal_error {
+            Some(code) if !transaction.is_abandoned => {
+                transaction.is_abandoned = true;
+                self.markers.abandon(&id);
+                effects.push(Effect::Abandoned {
                     transactional_id: id,
                     code,
                 });
             }
-            _ if transaction.is_given_up => {}
-            _ => self.markers.retry(now, (id, responded.rejected)),
+            _ if transaction.is_abandoned => {}
+            _ => self.markers.retry(now, (id, result.rejected)),
         }
     }
 

@@ -115,7 +115,7 @@ impl Coordinator {
     pub fn loaded(&mut self, now: Timestamp, leaders: &dyn Leaders, effects: &mut Vec<Effect>) {
         assert_eq!(self.phase, Phase::Replaying, "the log is loaded once");
         self.phase = Phase::Serving;
-        self.ids.want();
+        self.ids.mark_refill_needed();
         let timeouts = self.transactions.values();
         for timeout_at in timeouts.filter_map(Transaction::timeout_at) {
             self.timers.opened(timeout_at);
@@ -168,7 +168,7 @@ impl Coordinator {
                 self.responses.fail_all(code_of_failed_write(code), effects);
                 return;
             }
-            Input::MarkerAnswered { marker, codes } => {
+            Input::MarkerResponse { marker, codes } => {
                 self.handle_marker_response(now, marker, &codes, effects);
             }
             Input::ProducerIds { first, count } => self.ids.refill(first, count),
@@ -182,8 +182,9 @@ impl Coordinator {
     /// are in the log after those writes, earlier records are obsolete.
     #[must_use]
     pub fn snapshot(&self) -> Vec<Record> {
-        let all = self.transactions.iter();
-        all.map(|(id, transaction)| transaction.record(id).encode(self.settings.version))
+        let transactions = self.transactions.iter();
+        transactions
+            .map(|(id, transaction)| transaction.record(id).encode(self.settings.version))
             .collect()
     }
 
@@ -200,7 +201,7 @@ impl Coordinator {
             let write = self.responses.append(Some(id), vec![record], effects);
             transaction.write = Some(write);
             if is_planted(Planted::MarkerBeforeWritten) && transaction.state().is_ending() {
-                self.markers.need(id, transaction.partitions());
+                self.markers.enqueue(id, transaction.partitions());
             }
         }
     }
@@ -233,10 +234,10 @@ impl Coordinator {
 
     /// Sends the markers that are ready, and requests producer ids and a tick as needed.
     fn finish(&mut self, now: Timestamp, leaders: &dyn Leaders, effects: &mut Vec<Effect>) {
-        let gone = self
+        let deleted = self
             .markers
             .send(self.epoch, leaders, &self.transactions, effects);
-        for (id, partitions) in gone {
+        for (id, partitions) in deleted {
             self.marked(now, &id, &partitions, effects);
         }
         self.ids.request_refill(effects);
@@ -254,7 +255,10 @@ impl Coordinator {
         response: Response,
         effects: &mut Vec<Effect>,
     ) {
-        let write = self.transactions.get(id).and_then(|known| known.write);
+        let write = self
+            .transactions
+            .get(id)
+            .and_then(|transaction| transaction.write);
         self.responses
             .respond_when_durable(write, ticket, response, effects);
     }

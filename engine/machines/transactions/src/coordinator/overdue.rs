@@ -35,22 +35,23 @@ impl Coordinator {
     /// Removes the expired ids and writes their tombstones.
     pub(super) fn expire(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let expiration_ms = self.settings.expiration_ms;
-        let all = self.transactions.iter();
-        let expired = all.filter(|(_, transaction)| transaction.is_expired(now, expiration_ms));
+        let transactions = self.transactions.iter();
+        let expired =
+            transactions.filter(|(_, transaction)| transaction.is_expired(now, expiration_ms));
         let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
         let mut tombstones = Vec::new();
         let mut bytes = 0;
         for transactional_id in expired {
             self.transactions.remove(&transactional_id);
-            let more = max_bytes(&transactional_id, &Partitions::EMPTY);
+            let record_bytes = max_bytes(&transactional_id, &Partitions::EMPTY);
             let is_full = tombstones.len() == MAX_TOMBSTONES_PER_WRITE
-                || bytes + more > self.settings.max_write_bytes;
+                || bytes + record_bytes > self.settings.max_write_bytes;
             if is_full && !tombstones.is_empty() {
                 let full = std::mem::take(&mut tombstones);
                 self.responses.append(None, full, effects);
                 bytes = 0;
             }
-            bytes += more;
+            bytes += record_bytes;
             let record = TransactionRecord {
                 transactional_id,
                 value: None,

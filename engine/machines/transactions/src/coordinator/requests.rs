@@ -6,7 +6,7 @@ use millrace_model::{ErrorCode, Timestamp};
 use super::Coordinator;
 use crate::record::max_bytes;
 use crate::timers::after;
-use crate::transaction::{Ended, Initialized, Transaction};
+use crate::transaction::{EndResult, Initialized, Transaction};
 use crate::{
     AddPartitions, Effect, EndTransaction, InitProducer, ListFilter, Producer, Request, Response,
 };
@@ -30,7 +30,7 @@ impl Coordinator {
         waiting: Waiting,
         effects: &mut Vec<Effect>,
     ) {
-        if waiting == Waiting::MayWait && self.has_to_wait(&request) {
+        if waiting == Waiting::MayWait && self.should_hold(&request) {
             return self.hold(now, ticket, request);
         }
         match request {
@@ -50,10 +50,10 @@ impl Coordinator {
 
     /// Returns whether the request should be held because it would succeed once the previous
     /// transaction completes.
-    fn has_to_wait(&self, request: &Request) -> bool {
+    fn should_hold(&self, request: &Request) -> bool {
         let ending = request.transactional_id().and_then(|id| {
             let transaction = self.transactions.get(id)?;
-            let is_ending = transaction.state().is_ending() && !transaction.is_given_up;
+            let is_ending = transaction.state().is_ending() && !transaction.is_abandoned;
             is_ending.then_some(transaction)
         });
         let may_wait = |transaction: &Transaction| match request {
@@ -86,11 +86,11 @@ impl Coordinator {
                 .responses
                 .respond_when_durable(None, ticket, response, effects);
         };
-        let given = Some(init.producer).filter(|given| *given != Producer::NONE);
+        let claimed = Some(init.producer).filter(|claimed| *claimed != Producer::NONE);
         let timeout_ms = u32::try_from(init.timeout_ms).expect("the value was validated");
         let flow = self.settings.version.flow();
         let initialized = match self.transactions.get_mut(&id) {
-            Some(transaction) => transaction.init(now, given, timeout_ms, flow, &mut self.ids),
+            Some(transaction) => transaction.init(now, claimed, timeout_ms, flow, &mut self.ids),
             None => self.create(now, &id, timeout_ms, effects),
         };
         match initialized {
@@ -160,7 +160,7 @@ impl Coordinator {
     fn join(&mut self, now: Timestamp, id: &str, add: &AddPartitions) -> Result<bool, ErrorCode> {
         let transaction = self.transactions.get_mut(id);
         let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        transaction.check_join(add.producer)?;
+        transaction.check_add_partitions(add.producer)?;
         // An upper bound, because some partitions may already be in the transaction.
         let bytes = max_bytes(id, transaction.partitions()) + max_bytes(id, &add.partitions);
         if bytes > self.settings.max_write_bytes {
@@ -176,8 +176,8 @@ impl Coordinator {
     fn verify(&mut self, ticket: Ticket, verify: &AddPartitions, effects: &mut Vec<Effect>) {
         let id = &verify.transactional_id;
         let transaction = self.transactions.get(id);
-        let missing = transaction.map_or(Err(ErrorCode::InvalidProducerIdMapping), |known| {
-            known.missing(verify.producer, &verify.partitions)
+        let missing = transaction.map_or(Err(ErrorCode::InvalidProducerIdMapping), |existing| {
+            existing.missing(verify.producer, &verify.partitions)
         });
         match missing {
             Ok(missing) => {
@@ -201,7 +201,7 @@ impl Coordinator {
         let ended = transaction.end(now, end.producer, end.outcome, end.flow, &mut self.ids);
         let response = Response::Ended(transaction.successor());
         match ended {
-            Ok(Ended::Decided | Ended::Repeated) => {
+            Ok(EndResult::Decided | EndResult::Repeated) => {
                 // Write even if nothing changed. In TV1 the next transaction has the same epoch, so
                 // only a coordinator that still leads the log knows that this request does not end
                 // that one.
@@ -214,15 +214,15 @@ impl Coordinator {
 
     /// Returns the maximum number of transactions that a listing with this filter examines.
     #[must_use]
-    pub fn walked_by(&self, filter: &ListFilter) -> usize {
+    pub fn max_scanned(&self, filter: &ListFilter) -> usize {
         self.transactions.len().min(filter.limit())
     }
 
     /// Lists the matching transactions, including changes that are not durable yet.
     #[must_use]
     pub fn list(&self, now: Timestamp, filter: &ListFilter) -> Vec<crate::ListedTransaction> {
-        let all = self.transactions.range::<str, _>(filter.range());
-        let listed = all.filter_map(|(id, transaction)| filter.list(now, id, transaction));
+        let candidates = self.transactions.range::<str, _>(filter.range());
+        let listed = candidates.filter_map(|(id, transaction)| filter.list(now, id, transaction));
         listed.take(filter.limit()).collect()
     }
 

@@ -9,7 +9,7 @@ use crate::{Flow, Outcome, Partitions, Producer, TransactionState};
 
 /// The result of a request to end a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum EndResult {
     /// The outcome is newly decided and must be written.
     Decided,
     /// The request is a retry after a lost response.
@@ -25,12 +25,12 @@ impl Transaction {
         outcome: Outcome,
         flow: Flow,
         ids: &mut ProducerIds,
-    ) -> Result<Ended, ErrorCode> {
+    ) -> Result<EndResult, ErrorCode> {
         let decided = match flow {
             Flow::Tv1 => self.validate_tv1(producer, outcome)?,
             Flow::Tv2 => self.validate_tv2(producer, outcome)?,
         };
-        if decided == Ended::Decided {
+        if decided == EndResult::Decided {
             self.prepare(now, outcome, flow, Some(producer), ids)?;
         }
         Ok(decided)
@@ -38,7 +38,7 @@ impl Transaction {
 
     /// Validates EndTxn in TV1. The epoch does not change, so only the state distinguishes a retry
     /// from the end of the next transaction.
-    fn validate_tv1(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
+    fn validate_tv1(&self, producer: Producer, outcome: Outcome) -> Result<EndResult, ErrorCode> {
         if !is_planted(Planted::EpochNotCompared) {
             self.check(producer)?;
         }
@@ -46,23 +46,23 @@ impl Transaction {
             return Err(ErrorCode::ConcurrentTransactions);
         }
         match (self.state, outcome) {
-            (TransactionState::Ongoing, _) => Ok(Ended::Decided),
+            (TransactionState::Ongoing, _) => Ok(EndResult::Decided),
             (TransactionState::CompleteCommit, Outcome::Commit)
-            | (TransactionState::CompleteAbort, Outcome::Abort) => Ok(Ended::Repeated),
+            | (TransactionState::CompleteAbort, Outcome::Abort) => Ok(EndResult::Repeated),
             _ => Err(ErrorCode::InvalidTxnState),
         }
     }
 
     /// Validates EndTxn in TV2, where every end bumps the epoch. A pending transition is checked
     /// first, because the client may already have the epoch that it introduces.
-    fn validate_tv2(&self, producer: Producer, outcome: Outcome) -> Result<Ended, ErrorCode> {
+    fn validate_tv2(&self, producer: Producer, outcome: Outcome) -> Result<EndResult, ErrorCode> {
         if self.is_pending() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
-        if self.last == Some(producer) && self.producer.can_be_given() {
+        if self.last == Some(producer) && self.producer.is_assignable() {
             return match (self.state, outcome) {
                 (TransactionState::CompleteCommit, Outcome::Commit)
-                | (TransactionState::CompleteAbort, Outcome::Abort) => Ok(Ended::Repeated),
+                | (TransactionState::CompleteAbort, Outcome::Abort) => Ok(EndResult::Repeated),
                 (TransactionState::CompleteCommit, Outcome::Abort) => {
                     Err(ErrorCode::InvalidTxnState)
                 }
@@ -73,7 +73,7 @@ impl Transaction {
         self.check(producer)?;
         match (self.state, outcome) {
             // A client may abort even if none of its records have arrived.
-            (TransactionState::Ongoing, _) | (_, Outcome::Abort) => Ok(Ended::Decided),
+            (TransactionState::Ongoing, _) | (_, Outcome::Abort) => Ok(EndResult::Decided),
             _ => Err(ErrorCode::InvalidTxnState),
         }
     }

@@ -16,7 +16,7 @@ pub(crate) enum Initialized {
 }
 
 impl Transaction {
-    /// Initializes a producer. `given` is its current id and epoch, if it sent them, and `flow` is
+    /// Initializes a producer. `claimed` is its current id and epoch, if it sent them, and `flow` is
     /// the flow for a coordinator abort.
     ///
     /// Unlike in Kafka, a stale producer does not abort the current producer's transaction. A
@@ -25,7 +25,7 @@ impl Transaction {
     pub(crate) fn init(
         &mut self,
         now: Timestamp,
-        given: Option<Producer>,
+        claimed: Option<Producer>,
         timeout_ms: u32,
         flow: Flow,
         ids: &mut ProducerIds,
@@ -34,24 +34,24 @@ impl Transaction {
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if self.state == TransactionState::Ongoing {
-            if given.is_some_and(|given| given != self.producer) {
+            if claimed.is_some_and(|claimed| claimed != self.producer) {
                 return Err(ErrorCode::ProducerFenced);
             }
-            self.abort(now, given, flow, ids)?;
+            self.abort(now, claimed, flow, ids)?;
             return Ok(Initialized::Aborts);
         }
-        let producer = match given {
-            Some(given) if given == self.producer => self.next(ids)?,
+        let producer = match claimed {
+            Some(claimed) if claimed == self.producer => self.next(ids)?,
             // A retry after a lost response. An epoch that only fences was never given to a client.
-            Some(given) if Some(given) == self.last && self.producer.can_be_given() => {
+            Some(claimed) if Some(claimed) == self.last && self.producer.is_assignable() => {
                 self.producer
             }
-            Some(given) if Some(given) == self.last => self.next(ids)?,
+            Some(claimed) if Some(claimed) == self.last => self.next(ids)?,
             Some(_) => return Err(ErrorCode::ProducerFenced),
             None => self.next(ids)?,
         };
         self.state = TransactionState::Empty;
-        (self.producer, self.last) = (producer, given);
+        (self.producer, self.last) = (producer, claimed);
         (self.timeout_ms, self.updated) = (timeout_ms, now);
         (self.partitions, self.started) = (Partitions::EMPTY, Timestamp::NONE);
         Ok(Initialized::Granted(producer))

@@ -9,7 +9,7 @@ use crate::{Partitions, Producer, TransactionState};
 impl Transaction {
     /// Checks that partitions may be added now. Other additions in flight are no obstacle, because
     /// leaders send them concurrently.
-    pub(crate) fn check_join(&self, producer: Producer) -> Result<(), ErrorCode> {
+    pub(crate) fn check_add_partitions(&self, producer: Producer) -> Result<(), ErrorCode> {
         let is_ongoing = self.state == TransactionState::Ongoing;
         // Check this first, because the producer may have the epoch that the pending transition
         // introduces.
@@ -19,7 +19,7 @@ impl Transaction {
         self.check(producer)
     }
 
-    /// Adds partitions, after [`Transaction::check_join`]. Returns false if all were already
+    /// Adds partitions, after [`Transaction::check_add_partitions`]. Returns false if all were already
     /// present, so that nothing must be written.
     pub(crate) fn join(&mut self, now: Timestamp, partitions: &Partitions) -> bool {
         if partitions.is_empty() {
@@ -53,8 +53,8 @@ impl Transaction {
         if self.state.is_ending() {
             return Err(ErrorCode::ConcurrentTransactions);
         }
-        let all = partitions.iter();
-        Ok(all
+        let requested = partitions.iter();
+        Ok(requested
             .filter(|(topic, partition)| !self.partitions.contains(topic, *partition))
             .collect())
     }

@@ -30,7 +30,7 @@ mod join;
 use millrace_model::coordinator::WriteId;
 use millrace_model::{ErrorCode, ProducerId, Timestamp};
 
-pub(crate) use end::Ended;
+pub(crate) use end::EndResult;
 pub(crate) use init::Initialized;
 
 use crate::{
@@ -55,7 +55,7 @@ pub(crate) struct Transaction {
     /// The id's latest write, if it is not durable yet.
     pub(crate) write: Option<WriteId>,
     /// Whether marker sending has stopped because a leader knows a newer producer or coordinator.
-    pub(crate) is_given_up: bool,
+    pub(crate) is_abandoned: bool,
 }
 
 impl Transaction {
@@ -72,7 +72,7 @@ impl Transaction {
             started: Timestamp::NONE,
             updated: now,
             write: None,
-            is_given_up: false,
+            is_abandoned: false,
         }
     }
 
@@ -93,7 +93,7 @@ impl Transaction {
             started: value.started,
             updated: value.updated,
             write: None,
-            is_given_up: false,
+            is_abandoned: false,
         }
     }
 

@@ -18,11 +18,11 @@ enum Step {
     Begin,
     /// Writes to the remaining partitions, last element first.
     Write {
-        left: Vec<u32>,
+        remaining: Vec<u32>,
         is_added: bool,
     },
     End(Outcome),
-    Over,
+    Stopped,
 }
 
 pub(crate) struct Client {
@@ -35,7 +35,7 @@ pub(crate) struct Client {
     label: (u64, u32),
     /// The number of the request in flight.
     pub(crate) attempt: u64,
-    pub(crate) waits: bool,
+    pub(crate) is_waiting: bool,
     /// The last coordinator that responded. Requests never go to an earlier one.
     pub(crate) last_coordinator: u64,
     pub(crate) is_stopping: bool,
@@ -62,14 +62,14 @@ impl Client {
             step: Step::Init,
             label: (0, 0),
             attempt: 0,
-            waits: false,
+            is_waiting: false,
             last_coordinator: 0,
             is_stopping: false,
         }
     }
 
-    pub(crate) const fn is_over(&self) -> bool {
-        matches!(self.step, Step::Over)
+    pub(crate) const fn is_stopped(&self) -> bool {
+        matches!(self.step, Step::Stopped)
     }
 
     /// Returns the next request or a retry.
@@ -81,15 +81,15 @@ impl Client {
     ) -> Option<Outgoing> {
         if matches!(self.step, Step::Begin) {
             if self.is_stopping {
-                self.step = Step::Over;
+                self.step = Step::Stopped;
                 return None;
             }
-            let mut left: Vec<u32> = (0..partitions).collect();
-            random.shuffle(&mut left);
-            left.truncate(random.usize(1..=3));
+            let mut remaining: Vec<u32> = (0..partitions).collect();
+            random.shuffle(&mut remaining);
+            remaining.truncate(random.usize(1..=3));
             self.label = (ledger.begin(), 0);
             self.step = Step::Write {
-                left,
+                remaining,
                 is_added: false,
             };
         }
@@ -98,10 +98,13 @@ impl Client {
             self.step = Step::Init;
         }
         match &self.step {
-            Step::Write { left, is_added } => {
-                let Some(partition) = left.last().copied() else {
-                    let aborts = random.u8(..4) == 0;
-                    self.step = Step::End(if aborts {
+            Step::Write {
+                remaining,
+                is_added,
+            } => {
+                let Some(partition) = remaining.last().copied() else {
+                    let should_abort = random.u8(..4) == 0;
+                    self.step = Step::End(if should_abort {
                         Outcome::Abort
                     } else {
                         Outcome::Commit
@@ -139,12 +142,12 @@ impl Client {
                     flow: self.flow,
                 })))
             }
-            Step::Begin | Step::Over => None,
+            Step::Begin | Step::Stopped => None,
         }
     }
 
     pub(crate) fn handle_response(&mut self, response: ProducerResponse, ledger: &mut Ledger) {
-        self.waits = false;
+        self.is_waiting = false;
         let code = match &response {
             ProducerResponse::Coordinator(Response::Failed(code))
             | ProducerResponse::Leader(Err(code)) => *code,
@@ -161,10 +164,16 @@ impl Client {
             (Step::Write { is_added, .. }, ProducerResponse::Coordinator(Response::Added)) => {
                 *is_added = true;
             }
-            (Step::Write { left, is_added }, ProducerResponse::Leader(Ok(()))) => {
+            (
+                Step::Write {
+                    remaining,
+                    is_added,
+                },
+                ProducerResponse::Leader(Ok(())),
+            ) => {
                 ledger.written(self.label);
                 self.label.1 += 1;
-                left.pop();
+                remaining.pop();
                 *is_added = false;
             }
             // A rejected write aborts the whole transaction.
@@ -185,13 +194,13 @@ impl Client {
                 if matches!(step, Step::End(Outcome::Commit)) {
                     ledger.rejected(self.label.0);
                 }
-                self.step = Step::Over;
+                self.step = Step::Stopped;
             }
         }
     }
 
     fn take(&mut self, producer: Producer, ledger: &mut Ledger) {
-        ledger.given(producer, self.name);
+        ledger.record_assignment(producer, self.name);
         self.producer = producer;
     }
 }

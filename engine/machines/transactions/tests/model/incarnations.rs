@@ -24,7 +24,7 @@ pub(super) struct Incarnation {
 
 impl World {
     /// Returns the current coordinator, or occasionally the previous one.
-    pub(super) fn some_incarnation(&mut self, last_coordinator: u64) -> u64 {
+    pub(super) fn random_incarnation(&mut self, last_coordinator: u64) -> u64 {
         let is_stale = !self.is_fault_free && self.random.u8(..20) == 0;
         let before = self.current.saturating_sub(1).max(last_coordinator);
         if is_stale { before } else { self.current }
@@ -131,8 +131,8 @@ impl World {
     /// Fails over to another broker. Some writes in flight become durable.
     pub(super) fn fail_over(&mut self) {
         let incarnation = self.incarnations.get_mut(&self.current).unwrap();
-        let kept = self.random.usize(..=incarnation.in_flight.len());
-        for (write, records) in incarnation.in_flight.drain(..kept) {
+        let surviving_writes = self.random.usize(..=incarnation.in_flight.len());
+        for (write, records) in incarnation.in_flight.drain(..surviving_writes) {
             incarnation.durable = Some(write);
             self.log.extend(records);
         }
@@ -153,7 +153,7 @@ impl World {
             Input::WriteFailed(write, ErrorCode::NotEnoughReplicas),
         );
         self.events.retain(
-            |_, event| !matches!(event, Event::Mark(incarnation, ..) if *incarnation == number),
+            |_, event| !matches!(event, Event::WriteMarkers(incarnation, ..) if *incarnation == number),
         );
         self.begin_incarnation(epoch);
     }
@@ -210,7 +210,7 @@ impl World {
                     incarnation.last_due =
                         incarnation.last_due.max(self.now + self.random.i64(1..15));
                     let due = incarnation.last_due;
-                    self.at(due, Event::Written(number, write));
+                    self.schedule_at(due, Event::Written(number, write));
                 }
                 Effect::Respond { ticket, response } => {
                     let requester = incarnation
@@ -221,15 +221,17 @@ impl World {
                 }
                 Effect::SendMarkers { to, markers } => {
                     for marker in markers {
-                        self.later(1..40, Event::Mark(number, to, marker));
+                        self.schedule_after(1..40, Event::WriteMarkers(number, to, marker));
                     }
                 }
-                Effect::AllocateProducerIds => self.later(1..20, Event::ProducerIds(number)),
+                Effect::AllocateProducerIds => {
+                    self.schedule_after(1..20, Event::ProducerIds(number))
+                }
                 Effect::IdLimitReached { .. } => panic!("the model uses few ids"),
-                Effect::GaveUp { .. } => {
+                Effect::Abandoned { .. } => {
                     assert!(number < self.current, "only a deposed one gives up");
                 }
-                Effect::WakeAt(at) => self.at(at.0.max(self.now), Event::Tick(number)),
+                Effect::WakeAt(at) => self.schedule_at(at.0.max(self.now), Event::Tick(number)),
             }
         }
     }

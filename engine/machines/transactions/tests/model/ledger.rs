@@ -8,7 +8,7 @@ use super::partition::{Partition, RecordId};
 
 /// A producer's view of a transaction.
 #[derive(Debug, Default)]
-struct Promise {
+struct Expectation {
     /// The acknowledged records.
     written: BTreeSet<RecordId>,
     /// The number of commit requests sent.
@@ -19,74 +19,82 @@ struct Promise {
 
 #[derive(Default)]
 pub(crate) struct Ledger {
-    promises: BTreeMap<u64, Promise>,
+    expectations: BTreeMap<u64, Expectation>,
     /// The client that received each producer id and epoch.
-    given: BTreeMap<Producer, usize>,
+    owners: BTreeMap<Producer, usize>,
 }
 
 impl Ledger {
     pub(crate) fn begin(&mut self) -> u64 {
-        let label = self.promises.len() as u64;
-        self.promises.insert(label, Promise::default());
+        let label = self.expectations.len() as u64;
+        self.expectations.insert(label, Expectation::default());
         label
     }
 
     pub(crate) fn written(&mut self, record: RecordId) {
-        self.promise(record.0).written.insert(record);
+        self.expectation(record.0).written.insert(record);
     }
 
     pub(crate) fn commit_sent(&mut self, label: u64) {
-        self.promise(label).commits += 1;
+        self.expectation(label).commits += 1;
     }
 
     pub(crate) fn committed(&mut self, label: u64) {
-        self.promise(label).is_committed = true;
+        self.expectation(label).is_committed = true;
     }
 
     pub(crate) fn rejected(&mut self, label: u64) {
-        self.promise(label).is_rejected = true;
+        self.expectation(label).is_rejected = true;
     }
 
     /// Records an assigned id and epoch. A retry may return the same pair to the same client.
-    pub(crate) fn given(&mut self, producer: Producer, client: usize) {
-        let holder = *self.given.entry(producer).or_insert(client);
+    pub(crate) fn record_assignment(&mut self, producer: Producer, client: usize) {
+        let holder = *self.owners.entry(producer).or_insert(client);
         assert_eq!(holder, client, "{producer:?} was given to two");
         assert!(producer.epoch.0 < i16::MAX);
     }
 
     pub(crate) fn counts(&self) -> (usize, usize) {
-        let count = |is: fn(&Promise) -> bool| self.promises.values().filter(|it| is(it)).count();
+        let count = |predicate: fn(&Expectation) -> bool| {
+            self.expectations
+                .values()
+                .filter(|it| predicate(it))
+                .count()
+        };
         (count(|it| it.is_committed), count(|it| it.is_rejected))
     }
 
-    fn promise(&mut self, label: u64) -> &mut Promise {
-        self.promises.get_mut(&label).unwrap()
+    fn expectation(&mut self, label: u64) -> &mut Expectation {
+        self.expectations.get_mut(&label).unwrap()
     }
 
     /// Checks the outcome once no message is in flight.
     pub(crate) fn check(&self, partitions: &[Partition]) {
-        let mut seen: BTreeMap<u64, BTreeSet<RecordId>> = BTreeMap::new();
+        let mut consumed: BTreeMap<u64, BTreeSet<RecordId>> = BTreeMap::new();
         for record in partitions.iter().flat_map(Partition::committed) {
-            let is_new = seen.entry(record.0).or_default().insert(record);
+            let is_new = consumed.entry(record.0).or_default().insert(record);
             assert!(is_new, "{record:?} is seen twice");
         }
-        for (label, promise) in &self.promises {
-            let seen = seen.get(label);
-            let is_whole = seen.is_some_and(|seen| promise.written.is_subset(seen));
-            if promise.is_committed {
+        for (label, expectation) in &self.expectations {
+            let consumed = consumed.get(label);
+            let is_complete =
+                consumed.is_some_and(|consumed| expectation.written.is_subset(consumed));
+            if expectation.is_committed {
                 assert!(
-                    is_whole,
-                    "transaction {label} is lost: {promise:?}, {seen:?}"
+                    is_complete,
+                    "transaction {label} is lost: {expectation:?}, {consumed:?}"
                 );
-            } else if promise.commits == 0 || (promise.commits == 1 && promise.is_rejected) {
+            } else if expectation.commits == 0
+                || (expectation.commits == 1 && expectation.is_rejected)
+            {
                 assert_eq!(
-                    seen, None,
-                    "transaction {label} was not committed: {promise:?}"
+                    consumed, None,
+                    "transaction {label} was not committed: {expectation:?}"
                 );
             } else {
                 assert!(
-                    is_whole || seen.is_none(),
-                    "transaction {label} is torn: {promise:?}, {seen:?}"
+                    is_complete || consumed.is_none(),
+                    "transaction {label} is torn: {expectation:?}, {consumed:?}"
                 );
             }
         }
@@ -102,13 +110,13 @@ pub(crate) fn check_epochs(log: &[Record]) {
             last.remove(&record.transactional_id);
             continue;
         };
-        let known = last.entry(record.transactional_id);
-        let (before, gone) = known.or_insert((value.producer, BTreeSet::new()));
+        let entry = last.entry(record.transactional_id);
+        let (before, retired_ids) = entry.or_insert((value.producer, BTreeSet::new()));
         match before.id == value.producer.id {
             true => assert!(before.epoch <= value.producer.epoch),
             false => {
-                gone.insert(before.id.0);
-                assert!(!gone.contains(&value.producer.id.0));
+                retired_ids.insert(before.id.0);
+                assert!(!retired_ids.contains(&value.producer.id.0));
             }
         }
         *before = value.producer;

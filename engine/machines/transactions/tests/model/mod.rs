@@ -55,8 +55,8 @@ fn run(seed: u64) -> Printed {
 }
 
 fn seeds() -> u64 {
-    let wanted = std::env::var("MODEL_SEEDS");
-    wanted.map_or(SEEDS, |seeds| seeds.parse().unwrap())
+    let configured = std::env::var("MODEL_SEEDS");
+    configured.map_or(SEEDS, |seeds| seeds.parse().unwrap())
 }
 
 #[test]
@@ -68,11 +68,11 @@ fn no_transaction_is_torn_or_left_open() {
     let mut rejected = 0;
     for seed in &seeds {
         println!("seed {seed}");
-        let seen = run(*seed).0.seen();
-        println!("{seen:?}");
-        let is_enough = seen.committed > 50 && seen.fail_overs > 5;
-        assert!(is_enough, "the run tried too little: {seen:?}");
-        rejected += seen.rejected;
+        let counts = run(*seed).0.event_counts();
+        println!("{counts:?}");
+        let has_coverage = counts.committed > 50 && counts.failovers > 5;
+        assert!(has_coverage, "the run tried too little: {counts:?}");
+        rejected += counts.rejected;
     }
     if seeds.len() > 1 {
         assert!(rejected > 0, "no commit was ever refused");
@@ -88,7 +88,7 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn planted_faults_are_detected() {
     for fault in [
-        Planted::AnswerBeforeWritten,
+        Planted::ResponseBeforeWrite,
         Planted::RefusedMarkerIsDone,
         Planted::MarkerBeforeWritten,
         Planted::EndNotResumed,

@@ -25,7 +25,7 @@ enum Entry {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct ProducerState {
     epoch: i16,
     coordinator_epoch: u32,
     is_open: bool,
@@ -36,45 +36,45 @@ struct Known {
 #[derive(Default)]
 pub(crate) struct Partition {
     entries: Vec<Entry>,
-    producers: BTreeMap<i64, Known>,
+    producers: BTreeMap<i64, ProducerState>,
     next_guard: u64,
 }
 
 pub(crate) enum WriteStart {
-    Answered(Result<(), ErrorCode>),
+    Completed(Result<(), ErrorCode>),
     /// The coordinator must verify the append first.
-    Guarded(u64),
+    NeedsVerification(u64),
 }
 
 impl Partition {
     pub(crate) fn begin(&mut self, batch: &Batch) -> WriteStart {
         let (id, epoch) = (batch.producer.id.0, batch.producer.epoch.0);
-        let known = self.producers.entry(id).or_insert(Known {
+        let state = self.producers.entry(id).or_insert(ProducerState {
             epoch: -1,
             coordinator_epoch: 0,
             is_open: false,
             guard: None,
         });
-        if epoch < known.epoch {
-            return WriteStart::Answered(Err(ErrorCode::InvalidProducerEpoch));
+        if epoch < state.epoch {
+            return WriteStart::Completed(Err(ErrorCode::InvalidProducerEpoch));
         }
-        if known.is_open && epoch == known.epoch {
-            return WriteStart::Answered(self.append(batch));
+        if state.is_open && epoch == state.epoch {
+            return WriteStart::Completed(self.append(batch));
         }
         self.next_guard += 1;
-        known.guard = Some((self.next_guard, epoch));
-        WriteStart::Guarded(self.next_guard)
+        state.guard = Some((self.next_guard, epoch));
+        WriteStart::NeedsVerification(self.next_guard)
     }
 
     /// Appends a batch that the coordinator has verified.
     pub(crate) fn confirm(&mut self, batch: &Batch, guard: u64) -> Result<(), ErrorCode> {
-        let known = self.producers.get(&batch.producer.id.0).unwrap();
+        let state = self.producers.get(&batch.producer.id.0).unwrap();
         let epoch = batch.producer.epoch.0;
-        if epoch < known.epoch {
+        if epoch < state.epoch {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
-        let is_open = known.is_open && known.epoch == epoch;
-        if !is_open && known.guard != Some((guard, epoch)) {
+        let is_open = state.is_open && state.epoch == epoch;
+        if !is_open && state.guard != Some((guard, epoch)) {
             return Err(ErrorCode::InvalidTxnState);
         }
         self.append(batch)
@@ -83,47 +83,48 @@ impl Partition {
     /// Appends a batch unless it is a duplicate.
     fn append(&mut self, batch: &Batch) -> Result<(), ErrorCode> {
         let id = batch.producer.id.0;
-        let is_there = |entry: &Entry| matches!(entry, Entry::Record(_, it) if *it == batch.record);
-        if !self.entries.iter().any(is_there) {
+        let is_duplicate =
+            |entry: &Entry| matches!(entry, Entry::Record(_, it) if *it == batch.record);
+        if !self.entries.iter().any(is_duplicate) {
             self.entries.push(Entry::Record(id, batch.record));
-            let known = self.producers.get_mut(&id).unwrap();
-            (known.epoch, known.is_open, known.guard) = (batch.producer.epoch.0, true, None);
+            let state = self.producers.get_mut(&id).unwrap();
+            (state.epoch, state.is_open, state.guard) = (batch.producer.epoch.0, true, None);
         }
         Ok(())
     }
 
     pub(crate) fn mark(&mut self, marker: &Marker) -> ErrorCode {
         let (id, epoch) = (marker.producer.id.0, marker.producer.epoch.0);
-        let known = self.producers.entry(id).or_insert(Known {
+        let state = self.producers.entry(id).or_insert(ProducerState {
             epoch: -1,
             coordinator_epoch: 0,
             is_open: false,
             guard: None,
         });
         let is_right = match marker.flow {
-            Flow::Tv1 => epoch >= known.epoch,
-            Flow::Tv2 => epoch > known.epoch || (epoch == known.epoch && !known.is_open),
+            Flow::Tv1 => epoch >= state.epoch,
+            Flow::Tv2 => epoch > state.epoch || (epoch == state.epoch && !state.is_open),
         };
         if !is_right {
             return ErrorCode::InvalidProducerEpoch;
         }
-        if marker.coordinator_epoch.0 < known.coordinator_epoch {
+        if marker.coordinator_epoch.0 < state.coordinator_epoch {
             return ErrorCode::TransactionCoordinatorFenced;
         }
         // The guard of the next transaction outlives the marker of the one before.
         let is_next = |guard: &(u64, i16)| marker.flow == Flow::Tv2 && guard.1 == epoch;
-        *known = Known {
+        *state = ProducerState {
             epoch,
             coordinator_epoch: marker.coordinator_epoch.0,
             is_open: false,
-            guard: known.guard.filter(is_next),
+            guard: state.guard.filter(is_next),
         };
         self.entries.push(Entry::Marker(id, marker.outcome));
         ErrorCode::None
     }
 
     pub(crate) fn has_open(&self) -> bool {
-        self.producers.values().any(|known| known.is_open)
+        self.producers.values().any(|state| state.is_open)
     }
 
     /// Returns the records that a `read_committed` consumer sees.

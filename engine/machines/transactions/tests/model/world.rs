@@ -40,8 +40,8 @@ pub(super) enum Requester {
 }
 
 pub(super) enum Event {
-    Act(usize),
-    GiveUp {
+    ClientStep(usize),
+    RequestTimeout {
         at: usize,
         attempt: u64,
     },
@@ -59,9 +59,9 @@ pub(super) enum Event {
         result: Result<(), ErrorCode>,
     },
     Written(u64, WriteId),
-    Mark(u64, BrokerId, Marker),
-    Marked(u64, MarkerId, Vec<ErrorCode>),
-    Lead(u32),
+    WriteMarkers(u64, BrokerId, Marker),
+    MarkerResponse(u64, MarkerId, Vec<ErrorCode>),
+    ElectLeader(u32),
     ProducerIds(u64),
     Tick(u64),
 }
@@ -71,7 +71,7 @@ pub(super) enum Event {
 pub(crate) struct EventCounts {
     pub(crate) committed: usize,
     pub(crate) rejected: usize,
-    pub(crate) fail_overs: u64,
+    pub(crate) failovers: u64,
 }
 
 pub(crate) struct World {
@@ -125,12 +125,12 @@ impl World {
         world
     }
 
-    pub(crate) fn seen(&self) -> EventCounts {
+    pub(crate) fn event_counts(&self) -> EventCounts {
         let (committed, rejected) = self.ledger.counts();
         EventCounts {
             committed,
             rejected,
-            fail_overs: self.current,
+            failovers: self.current,
         }
     }
 
@@ -146,7 +146,7 @@ impl World {
         match self.events.pop_first() {
             Some(((at, _), event)) => {
                 self.now = at;
-                self.happen(event);
+                self.handle_event(event);
             }
             None => self.start_client(),
         }
@@ -166,9 +166,12 @@ impl World {
         {
             let ((at, _), event) = entry.remove_entry();
             self.now = at;
-            self.happen(event);
+            self.handle_event(event);
         }
-        assert!(self.clients.iter().all(Client::is_over), "a producer hangs");
+        assert!(
+            self.clients.iter().all(Client::is_stopped),
+            "a producer hangs"
+        );
         let open = self.partitions.iter().position(Partition::has_open);
         assert_eq!(open, None, "a transaction hangs");
         self.ledger.check(&self.partitions);
@@ -176,14 +179,14 @@ impl World {
         self.is_fault_free = false;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Act(at) => self.act(at),
-            Event::GiveUp { at, attempt } => {
+            Event::ClientStep(at) => self.act(at),
+            Event::RequestTimeout { at, attempt } => {
                 let client = &mut self.clients[at];
-                if client.waits && client.attempt == attempt {
-                    client.waits = false;
-                    self.later(1..50, Event::Act(at));
+                if client.is_waiting && client.attempt == attempt {
+                    client.is_waiting = false;
+                    self.schedule_after(1..50, Event::ClientStep(at));
                 }
             }
             Event::Request(incarnation, requester, request) => {
@@ -208,11 +211,13 @@ impl World {
                 result,
             } => self.send_response(at, attempt, ProducerResponse::Leader(result)),
             Event::Written(incarnation, write) => self.written(incarnation, write),
-            Event::Mark(incarnation, broker, marker) => self.mark(incarnation, broker, &marker),
-            Event::Marked(incarnation, marker, codes) => {
-                self.handle_input(incarnation, Input::MarkerAnswered { marker, codes });
+            Event::WriteMarkers(incarnation, broker, marker) => {
+                self.mark(incarnation, broker, &marker)
             }
-            Event::Lead(partition) => {
+            Event::MarkerResponse(incarnation, marker, codes) => {
+                self.handle_input(incarnation, Input::MarkerResponse { marker, codes });
+            }
+            Event::ElectLeader(partition) => {
                 self.leaderless.remove(&partition);
                 self.handle_input(self.current, Input::LeadersChanged);
             }
@@ -234,7 +239,7 @@ impl World {
     // Producers.
 
     fn start_client(&mut self) {
-        let running = self.clients.iter().filter(|it| !it.is_over()).count();
+        let running = self.clients.iter().filter(|it| !it.is_stopped()).count();
         if running >= MAX_CLIENTS {
             return;
         }
@@ -247,31 +252,31 @@ impl World {
         self.trace
             .push(format!("{} client {name} of {id}, {flow:?}", self.now));
         self.clients.push(Client::new(name, id, flow));
-        self.later(1..50, Event::Act(name));
+        self.schedule_after(1..50, Event::ClientStep(name));
     }
 
     fn act(&mut self, at: usize) {
         let client = &mut self.clients[at];
-        if client.waits {
+        if client.is_waiting {
             return;
         }
         // The producer occasionally pauses for longer than its timeout.
         if !self.is_fault_free && self.random.u32(..400) == 0 {
-            return self.later(TIMEOUT_MS..2 * TIMEOUT_MS, Event::Act(at));
+            return self.schedule_after(TIMEOUT_MS..2 * TIMEOUT_MS, Event::ClientStep(at));
         }
         let outgoing = client.act(&mut self.random, PARTITIONS, &mut self.ledger);
         let Some(outgoing) = outgoing else {
             return;
         };
         client.attempt += 1;
-        client.waits = true;
+        client.is_waiting = true;
         let (attempt, last_coordinator) = (client.attempt, client.last_coordinator);
         let timeout = REQUEST_TIMEOUT_MS;
-        self.later(timeout..timeout + 1, Event::GiveUp { at, attempt });
+        self.schedule_after(timeout..timeout + 1, Event::RequestTimeout { at, attempt });
         match outgoing {
             Outgoing::Coordinator(request) => {
                 self.trace.push(format!("{} {at}: {request:?}", self.now));
-                let incarnation = self.some_incarnation(last_coordinator);
+                let incarnation = self.random_incarnation(last_coordinator);
                 let requester = Requester::Client { at, attempt };
                 self.send(Event::Request(incarnation, requester, request));
             }
@@ -292,14 +297,14 @@ impl World {
     /// requests.
     pub(super) fn is_current(&self, at: usize, attempt: u64) -> bool {
         let client = &self.clients[at];
-        client.flow == Flow::Tv2 || (client.waits && client.attempt == attempt)
+        client.flow == Flow::Tv2 || (client.is_waiting && client.attempt == attempt)
     }
 
     pub(super) fn send_response(&mut self, at: usize, attempt: u64, response: ProducerResponse) {
         let client = &mut self.clients[at];
-        if client.waits && client.attempt == attempt {
+        if client.is_waiting && client.attempt == attempt {
             client.handle_response(response, &mut self.ledger);
-            self.later(1..30, Event::Act(at));
+            self.schedule_after(1..30, Event::ClientStep(at));
         }
     }
 
@@ -307,12 +312,12 @@ impl World {
 
     fn produce(&mut self, partition: u32, batch: Batch, at: usize, attempt: u64) {
         match self.partitions[partition as usize].begin(&batch) {
-            WriteStart::Answered(result) => self.send(Event::Produced {
+            WriteStart::Completed(result) => self.send(Event::Produced {
                 at,
                 attempt,
                 result,
             }),
-            WriteStart::Guarded(guard) => self.send_client_request(Requester::Leader {
+            WriteStart::NeedsVerification(guard) => self.send_client_request(Requester::Leader {
                 partition,
                 guard,
                 batch,
@@ -339,14 +344,15 @@ impl World {
             Flow::Tv1 => Request::Verify(request),
             Flow::Tv2 => Request::Add(request),
         };
-        let incarnation = self.some_incarnation(0);
+        let incarnation = self.random_incarnation(0);
         self.send(Event::Request(incarnation, requester, request));
     }
 
     fn mark(&mut self, incarnation: u64, broker: BrokerId, marker: &Marker) {
         let mut codes = Vec::new();
         for (_, partition) in marker.partitions.iter() {
-            let is_led = partition % BROKERS == broker.0 && !self.leaderless.contains(&partition);
+            let is_leader =
+                partition % BROKERS == broker.0 && !self.leaderless.contains(&partition);
             let fault = match self.random.u8(..60) {
                 _ if self.is_fault_free => None,
                 0 => Some(ErrorCode::NotEnoughReplicas),
@@ -355,7 +361,7 @@ impl World {
                 _ => None,
             };
             codes.push(match fault {
-                _ if !is_led => ErrorCode::NotLeaderOrFollower,
+                _ if !is_leader => ErrorCode::NotLeaderOrFollower,
                 Some(fault) => fault,
                 None => self.partitions[partition as usize].mark(marker),
             });
@@ -366,14 +372,14 @@ impl World {
         if !self.is_fault_free && self.random.u8(..30) == 0 {
             codes.truncate(self.random.usize(..=codes.len()));
         }
-        self.later(1..20, Event::Marked(incarnation, marker.id, codes));
+        self.schedule_after(1..20, Event::MarkerResponse(incarnation, marker.id, codes));
     }
 
     /// Makes a partition leaderless for a while.
     fn lose_leader(&mut self) {
         let partition = self.random.u32(..PARTITIONS);
         self.leaderless.insert(partition);
-        self.later(20..500, Event::Lead(partition));
+        self.schedule_after(20..500, Event::ElectLeader(partition));
         self.handle_input(self.current, Input::LeadersChanged);
     }
 
@@ -384,17 +390,17 @@ impl World {
         match self.random.u8(..40) {
             0 if !self.is_fault_free => {}
             // Deliver it very late.
-            1 if !self.is_fault_free => self.later(500..3_000, event),
-            _ => self.later(1..20, event),
+            1 if !self.is_fault_free => self.schedule_after(500..3_000, event),
+            _ => self.schedule_after(1..20, event),
         }
     }
 
-    pub(super) fn later(&mut self, after_ms: std::ops::Range<i64>, event: Event) {
+    pub(super) fn schedule_after(&mut self, after_ms: std::ops::Range<i64>, event: Event) {
         let at = self.now + self.random.i64(after_ms);
-        self.at(at, event);
+        self.schedule_at(at, event);
     }
 
-    pub(super) fn at(&mut self, at: i64, event: Event) {
+    pub(super) fn schedule_at(&mut self, at: i64, event: Event) {
         self.next_event += 1;
         self.events.insert((at, self.next_event), event);
     }

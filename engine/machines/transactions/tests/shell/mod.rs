@@ -18,7 +18,7 @@ pub(crate) struct Shell {
     pub(crate) settings: TransactionSettings,
     pub(crate) coordinator: Coordinator,
     epoch: u32,
-    pub(crate) leaders: Led,
+    pub(crate) leaders: LeaderOverrides,
     /// The durable records.
     pub(crate) log: Vec<Record>,
     pub(crate) in_flight: Vec<(WriteId, Vec<Record>)>,
@@ -33,18 +33,18 @@ pub(crate) struct Shell {
     wake_at: Option<i64>,
     next_ticket: u64,
     pub(crate) responses: BTreeMap<Ticket, Response>,
-    is_dead: bool,
+    has_failed: bool,
     pub(crate) trace: Vec<String>,
 }
 
 /// Partition leaders other than broker 1.
 #[derive(Clone, Default)]
-pub(crate) struct Led(pub(crate) BTreeMap<(String, u32), Leader>);
+pub(crate) struct LeaderOverrides(pub(crate) BTreeMap<(String, u32), Leader>);
 
-impl Leaders for Led {
+impl Leaders for LeaderOverrides {
     fn leader(&self, topic: &str, partition: u32) -> Leader {
-        let known = self.0.get(&(topic.to_owned(), partition));
-        known.copied().unwrap_or(Leader::At(BrokerId(1)))
+        let entry = self.0.get(&(topic.to_owned(), partition));
+        entry.copied().unwrap_or(Leader::At(BrokerId(1)))
     }
 }
 
@@ -62,7 +62,7 @@ impl Shell {
             coordinator: Coordinator::new(settings.clone(), LeaderEpoch(1)),
             settings,
             epoch: 1,
-            leaders: Led::default(),
+            leaders: LeaderOverrides::default(),
             log: Vec::new(),
             in_flight: Vec::new(),
             holds_writes: false,
@@ -73,7 +73,7 @@ impl Shell {
             wake_at: None,
             next_ticket: 0,
             responses: BTreeMap::new(),
-            is_dead: false,
+            has_failed: false,
             trace: Vec::new(),
         };
         shell.load();
@@ -119,7 +119,7 @@ impl Shell {
 
     pub(crate) fn handle_input(&mut self, input: Input) {
         if matches!(input, Input::WriteFailed(..)) {
-            self.is_dead = true;
+            self.has_failed = true;
         }
         let mut effects = Vec::new();
         let now = Timestamp(self.now);
@@ -129,7 +129,7 @@ impl Shell {
     }
 
     /// Advances time and runs each event when it is due.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         let end = self.now + ms;
         while let Some(at) = self.wake_at.filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -155,7 +155,7 @@ impl Shell {
 
     pub(crate) fn handle_marker(&mut self, marker: MarkerId, codes: Vec<ErrorCode>) {
         self.markers.retain(|waiting| waiting.id != marker);
-        self.handle_input(Input::MarkerAnswered { marker, codes });
+        self.handle_input(Input::MarkerResponse { marker, codes });
     }
 
     /// Fails over to a coordinator that has only the durable log.
@@ -164,13 +164,13 @@ impl Shell {
         self.coordinator = replayed(&self.settings, self.epoch, &self.log);
         self.in_flight.clear();
         self.markers.clear();
-        (self.wake_at, self.is_dead) = (None, false);
+        (self.wake_at, self.has_failed) = (None, false);
         self.load();
     }
 
     /// Checks that replaying the log gives the same state, except for markers written meanwhile.
     pub(crate) fn check_replay(&self) {
-        if self.is_dead {
+        if self.has_failed {
             return;
         }
         let in_flight = self.in_flight.iter().flat_map(|(_, records)| records);
@@ -188,11 +188,11 @@ impl Shell {
             });
             records.collect()
         };
-        let here = decoded(&self.coordinator);
+        let in_memory = decoded(&self.coordinator);
         let from_log = replayed(&self.settings, 0, &log);
-        assert_eq!(decoded(&from_log), here, "from the log");
+        assert_eq!(decoded(&from_log), in_memory, "from the log");
         let from_snapshot = replayed(&self.settings, 0, &self.coordinator.snapshot());
-        assert_eq!(decoded(&from_snapshot), here, "from a snapshot");
+        assert_eq!(decoded(&from_snapshot), in_memory, "from a snapshot");
     }
 
     fn load(&mut self) {
@@ -232,7 +232,7 @@ impl Shell {
                     inputs.push(Input::ProducerIds { first, count });
                 }
                 Effect::AllocateProducerIds
-                | Effect::GaveUp { .. }
+                | Effect::Abandoned { .. }
                 | Effect::IdLimitReached { .. } => {}
                 Effect::WakeAt(at) => self.wake_at = Some(at.0),
             }
@@ -254,7 +254,7 @@ impl Shell {
 
 fn is_written(marker: &Marker) -> Input {
     let codes = marker.partitions.iter().map(|_| ErrorCode::None);
-    Input::MarkerAnswered {
+    Input::MarkerResponse {
         marker: marker.id,
         codes: codes.collect(),
     }
@@ -285,8 +285,8 @@ pub(crate) fn init(id: &str, producer: Producer) -> Request {
 }
 
 /// Sends InitProducerId for a new or known id and returns the producer.
-pub(crate) fn initialized(shell: &mut Shell, id: &str, given: Producer) -> Producer {
-    match shell.call(init(id, given)) {
+pub(crate) fn initialized(shell: &mut Shell, id: &str, claimed: Producer) -> Producer {
+    match shell.call(init(id, claimed)) {
         Response::Initialized(producer) => producer,
         other => panic!("{other:?}"),
     }

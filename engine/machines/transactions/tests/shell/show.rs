@@ -28,7 +28,7 @@ pub(crate) fn effect(effect: &Effect) -> Vec<String> {
             std::iter::once(head).chain(markers).collect()
         }
         Effect::AllocateProducerIds => vec!["producer ids are wanted".to_owned()],
-        Effect::GaveUp {
+        Effect::Abandoned {
             transactional_id,
             code,
         } => vec![format!("{transactional_id} is given up: {code}")],
@@ -80,12 +80,12 @@ fn response(response: &Response) -> String {
         Response::Verified { missing } if missing.is_empty() => "verified".to_owned(),
         Response::Verified { missing } => format!("missing {}", partitions(missing)),
         Response::Ended(next) => format!("ended, next is {}", producer(*next)),
-        Response::Listed(all) => {
-            let all = all.iter().map(|listed| {
+        Response::Listed(entries) => {
+            let entries = entries.iter().map(|listed| {
                 let (id, state) = (&listed.transactional_id, listed.state.name());
                 format!(" {id}={}:{state}", listed.producer_id)
             });
-            format!("listed{}", all.collect::<String>())
+            format!("listed{}", entries.collect::<String>())
         }
         Response::Described(it) => format!(
             "{} {} {} timeout={} since={} {}",
@@ -118,7 +118,7 @@ const fn flow(flow: Flow) -> &'static str {
 }
 
 fn partitions(partitions: &Partitions) -> String {
-    let all = partitions.iter();
-    let all: Vec<String> = all.map(|(topic, at)| format!("{topic}-{at}")).collect();
-    format!("[{}]", all.join(" "))
+    let entries = partitions.iter();
+    let entries: Vec<String> = entries.map(|(topic, at)| format!("{topic}-{at}")).collect();
+    format!("[{}]", entries.join(" "))
 }

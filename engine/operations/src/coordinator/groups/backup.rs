@@ -45,16 +45,17 @@ pub(crate) struct CoordinatorPosition {
 
 /// Returns the positions of this shard's loaded coordinators.
 pub(crate) fn positions(shard: &Shard) -> Vec<CoordinatorPosition> {
-    let all = shard
+    let coordinators = shard
         .coordinators::<GroupMachine>()
         .all_loaded()
         .into_iter();
-    all.map(|it| CoordinatorPosition {
-        log: it.log(),
-        epoch: it.epoch(),
-        end: it.partition().high_watermark(),
-    })
-    .collect()
+    coordinators
+        .map(|it| CoordinatorPosition {
+            log: it.log(),
+            epoch: it.epoch(),
+            end: it.partition().high_watermark(),
+        })
+        .collect()
 }
 
 /// Returns the offsets of a coordinator on this shard, ordered by group.
@@ -90,7 +91,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
         let offsets = pace.filter_map(offsets, |it| {
             let committed = it.committed?;
             Some(OffsetBackup {
-                topic_id: cluster.topic_named(&it.topic)?.id.to_string(),
+                topic_id: cluster.topic_by_name(&it.topic)?.id.to_string(),
                 partition: it.partition,
                 offset: committed.offset.0,
                 metadata: committed.metadata,

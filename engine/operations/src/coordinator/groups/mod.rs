@@ -39,7 +39,7 @@ use millrace_shard::shard::dynamic::of_groups;
 use millrace_storage::Guard;
 
 use super::coordinator::Coordinator;
-use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
+use super::machine::{Counters, Effect, Machine, ReplayEntry, ShellEvent};
 use super::response::ResponseFuture;
 use super::topic::{CoordinatorTopic, Layout};
 use super::transactions::{InTransaction, admit, rejection_of as refusal_of_transaction};
@@ -75,7 +75,7 @@ impl Machine for GroupMachine {
             segment_bytes: config.offsets_topic_segment_bytes.0,
         },
     };
-    const WHAT: &'static str = "groups";
+    const KIND: &'static str = "groups";
     const COUNTERS: Counters = Counters {
         loads: Counter::GroupLoads,
         records_replayed: Counter::GroupRecordsReplayed,
@@ -88,15 +88,15 @@ impl Machine for GroupMachine {
         Self(Machinery::new(settings, millrace_runtime::random()))
     }
 
-    fn replay(&mut self, entry: &Replayed<'_>) -> Result<(), RecordError> {
+    fn replay(&mut self, entry: &ReplayEntry<'_>) -> Result<(), RecordError> {
         match *entry {
-            Replayed::Record {
+            ReplayEntry::Record {
                 key,
                 value,
                 timestamp,
                 producer: None,
             } => self.0.replay(key, value, timestamp),
-            Replayed::Record {
+            ReplayEntry::Record {
                 key,
                 value,
                 timestamp,
@@ -105,7 +105,7 @@ impl Machine for GroupMachine {
                 let machine = &mut self.0;
                 machine.replay_in_transaction(producer, epoch, key, value, timestamp)
             }
-            Replayed::Marker(marker) => {
+            ReplayEntry::Marker(marker) => {
                 self.0.replay_marker(marker);
                 Ok(())
             }
@@ -119,8 +119,9 @@ impl Machine for GroupMachine {
     fn loaded(&mut self, shard: &Rc<Shard>, now: Timestamp, effects: &mut Vec<GroupEffect>) {
         let image = images(shard).image(shard);
         // The settings may have changed during the load.
-        let own = of_groups(&shard.metadata().cluster());
-        self.0.configure(shard.config().group_settings(), &own);
+        let overrides = of_groups(&shard.metadata().cluster());
+        self.0
+            .configure(shard.config().group_settings(), &overrides);
         self.0.set_placement(share::placement(shard));
         self.0.loaded(now, image, effects);
     }
@@ -161,7 +162,7 @@ impl Machine for GroupMachine {
     }
 
     fn moved() -> Response {
-        moved()
+        not_coordinator()
     }
 
     /// Rejects transactional commits whose transaction has ended in the meantime, and markers of
@@ -224,10 +225,10 @@ impl Machine for GroupMachine {
 
     /// Applies changed broker-wide or per-group settings.
     fn configured(coordinators: &Coordinators<Self>, shard: &Rc<Shard>) {
-        let own = of_groups(&shard.metadata().cluster());
+        let overrides = of_groups(&shard.metadata().cluster());
         for coordinator in coordinators.all_loaded() {
             let settings = shard.config().group_settings();
-            coordinator.machine(|machine| machine.0.configure(settings, &own));
+            coordinator.machine(|machine| machine.0.configure(settings, &overrides));
         }
     }
 }
@@ -309,13 +310,17 @@ impl<'a> Groups<'a> {
         enough: impl Future<Output = ()>,
     ) -> Response {
         let (release, released) = flume::bounded(1);
-        let hurrying = async move {
+        let release_hold = async move {
             enough.await;
             // The coordinator may have responded already, or be gone.
             let _ = release.try_send(ReleaseSignal);
             pending().await
         };
-        or(self.call_with(client, request, Some(released)), hurrying).await
+        or(
+            self.call_with(client, request, Some(released)),
+            release_hold,
+        )
+        .await
     }
 
     async fn call_with(
@@ -347,11 +352,11 @@ impl<'a> Groups<'a> {
         let (alive, caller_alive) = flume::bounded::<Infallible>(0);
         let query = async move |owner: Rc<Shard>| {
             let response = handle_locally(&owner, log, client, request, released);
-            let gone = async {
+            let caller_dropped = async {
                 let _ = across(caller_alive.recv_async()).await;
-                moved()
+                not_coordinator()
             };
-            or(response, gone).await
+            or(response, caller_dropped).await
         };
         let response = self.shard.on(owner, query).await;
         drop(alive);
@@ -371,7 +376,7 @@ impl<'a> Groups<'a> {
             Err(rejection) => return failed(rejection),
         };
         let commit = async move |shard: Rc<Shard>| {
-            commit_here(&shard, log, client, transaction, commit).await
+            commit_locally(&shard, log, client, transaction, commit).await
         };
         let committed = self.shard.on(self.shard.owner(log), commit).await;
         committed.unwrap_or_else(failed)
@@ -419,7 +424,7 @@ impl<'a> Groups<'a> {
     }
 }
 
-async fn commit_here(
+async fn commit_locally(
     shard: &Rc<Shard>,
     log: LogId,
     client: Client,
@@ -435,7 +440,7 @@ async fn commit_here(
     let stamp = partition.log().next_stamp(commit.producer, commit.epoch);
     let guard = match admit(shard, partition, &transaction, &stamp).await {
         Ok(guard) => guard,
-        Err(ErrorCode::NotLeaderOrFollower) => return moved(),
+        Err(ErrorCode::NotLeaderOrFollower) => return not_coordinator(),
         Err(code) => {
             let rejection = refusal_of_transaction(code);
             return Response::Failed(Failure {
@@ -473,7 +478,7 @@ async fn handle_locally(
         Ok(coordinator) => coordinator,
         Err(rejection) => return failed(rejection),
     };
-    let waits_for_others = matches!(request, Request::Join(_) | Request::Sync(_));
+    let is_blocking = matches!(request, Request::Join(_) | Request::Sync(_));
     // A consumer that resumes after a transaction must not get stale offsets, so leadership is
     // confirmed. Other requests accept the local state.
     let has_to_be_current =
@@ -509,12 +514,12 @@ async fn handle_locally(
     }
     if has_to_be_current {
         let response = reply.await;
-        return match shard.still_leads(coordinator.partition()).await {
+        return match shard.is_still_leader(coordinator.partition()).await {
             true => response,
-            false => moved(),
+            false => not_coordinator(),
         };
     }
-    if !waits_for_others {
+    if !is_blocking {
         return reply.await;
     }
     let draining = async {
@@ -577,7 +582,7 @@ fn failed(rejection: Rejection) -> Response {
 }
 
 /// Returns the response that makes a client look up its coordinator again.
-fn moved() -> Response {
+fn not_coordinator() -> Response {
     Response::Failed(Failure {
         code: ErrorCode::NotCoordinator,
         message: Some("the group coordinator has moved or is reloading; try again".to_owned()),

@@ -39,8 +39,8 @@ struct LocalGroups {
 pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
     let mut report = commits(shard).await?;
     find_ends(shard, &mut report.progress).await?;
-    let here = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_PER_SHARD).await;
-    for lags in shard.on_all(here).await {
+    let collect_local = async |shard: Rc<Shard>| largest_lags(&shard, MAX_OFFSETS_PER_SHARD).await;
+    for lags in shard.on_all(collect_local).await {
         report.share_lags.extend(lags?);
     }
     Ok(report)
@@ -48,12 +48,12 @@ pub async fn report(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
 
 /// Builds the report without the high watermarks.
 pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection> {
-    let mut all = LocalGroups::default();
-    let here = async |shard: Rc<Shard>| groups_here(&shard).await;
-    for of_one in shard.on_all(here).await {
-        all.add(of_one?);
+    let mut merged = LocalGroups::default();
+    let collect_local = async |shard: Rc<Shard>| local_groups(&shard).await;
+    for of_one in shard.on_all(collect_local).await {
+        merged.add(of_one?);
     }
-    let states = all.states.into_iter();
+    let states = merged.states.into_iter();
     let states = states.map(|((group_type, state), (groups, members))| GroupsInState {
         group_type,
         state,
@@ -62,8 +62,8 @@ pub(crate) async fn commits(shard: &Rc<Shard>) -> Result<GroupsReport, Rejection
     });
     Ok(GroupsReport {
         states: states.collect(),
-        progress: all.progress,
-        omitted: all.omitted,
+        progress: merged.progress,
+        omitted: merged.omitted,
         share_lags: Vec::new(),
     })
 }
@@ -88,8 +88,8 @@ impl LocalGroups {
 }
 
 /// Collects the groups of this shard's loaded coordinators.
-async fn groups_here(shard: &Rc<Shard>) -> LocalGroups {
-    let mut here = LocalGroups::default();
+async fn local_groups(shard: &Rc<Shard>) -> LocalGroups {
+    let mut local = LocalGroups::default();
     let mut pace = shard.pace();
     for coordinator in shard.coordinators::<GroupMachine>().all_loaded() {
         let collecting = async {
@@ -98,17 +98,17 @@ async fn groups_here(shard: &Rc<Shard>) -> LocalGroups {
                 return;
             };
             for group in listed {
-                let before = here.offsets();
+                let before = local.offsets();
                 inspect(
                     shard,
                     &coordinator,
                     group.group,
                     group.group_type,
                     group.state,
-                    &mut here,
+                    &mut local,
                 )
                 .await;
-                pace.steps(1 + here.offsets() - before).await;
+                pace.steps(1 + local.offsets() - before).await;
             }
         };
         // The metrics must be available when a disk hangs, even if some groups are missing.
@@ -120,7 +120,7 @@ async fn groups_here(shard: &Rc<Shard>) -> LocalGroups {
         )
         .await;
     }
-    here
+    local
 }
 
 async fn inspect(
@@ -129,17 +129,17 @@ async fn inspect(
     group: String,
     group_type: GroupType,
     state: GroupState,
-    here: &mut LocalGroups,
+    local: &mut LocalGroups,
 ) {
     let describe = Request::Describe {
         group: group.clone(),
-        only: None,
+        required_type: None,
     };
     let members = match call(shard, coordinator, Client::default(), describe).await {
         Response::Described(described) => described.members.len() as u64,
         _ => 0,
     };
-    here.count((group_type.name(), state.name()), 1, members);
+    local.count((group_type.name(), state.name()), 1, members);
     let fetch = Request::FetchOffsets(FetchOffsets {
         group: group.clone(),
         member: None,
@@ -156,11 +156,11 @@ async fn inspect(
         let Some(committed) = committed.and_then(|committed| committed.offset.offset()) else {
             continue;
         };
-        if here.progress.len() >= MAX_OFFSETS_PER_SHARD {
-            here.omitted += 1;
+        if local.progress.len() >= MAX_OFFSETS_PER_SHARD {
+            local.omitted += 1;
             continue;
         }
-        here.progress.push(GroupProgress {
+        local.progress.push(GroupProgress {
             group: group.clone(),
             topic: offset.topic,
             partition: offset.partition,
@@ -188,8 +188,8 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
         pace.steps(logs.len()).await;
         logs.sort_unstable();
         logs.dedup();
-        let here = async |shard: Rc<Shard>| local_ends(&shard, logs);
-        ends.extend(shard.on(owner, here).await?);
+        let collect_local = async |shard: Rc<Shard>| local_ends(&shard, logs);
+        ends.extend(shard.on(owner, collect_local).await?);
     }
     for (row, log) in progress.iter_mut().zip(logs) {
         pace.step().await;
@@ -201,7 +201,7 @@ async fn find_ends(shard: &Rc<Shard>, progress: &mut [GroupProgress]) -> Result<
 /// Returns the log of a row's partition, if it still exists.
 fn log_of(shard: &Shard, row: &GroupProgress) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic_named(&row.topic)?;
+    let topic = cluster.topic_by_name(&row.topic)?;
     let partition = PartitionId(row.partition);
     (row.partition < partition_count(topic)).then_some(LogId {
         topic: topic.id,

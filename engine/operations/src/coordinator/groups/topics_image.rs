@@ -2,7 +2,7 @@
 //! only while a coordinator is loaded.
 //!
 //! An image shares its maps with the cluster metadata. Every group examines a new image, so after
-//! one is delivered, further changes are batched for [`PAUSE`]. A topic deletion is never skipped,
+//! one is delivered, further changes are batched for [`REBUILD_INTERVAL`]. A topic deletion is never skipped,
 //! even if the topic has been recreated by then, because the committed offsets belong to the
 //! deleted topic.
 //!
@@ -26,7 +26,7 @@ use crate::coordinator::{Coordinator, Coordinators, ShardCoordinators};
 
 /// The interval between images while topics keep changing. Groups learn of a new partition at most
 /// this much later.
-const PAUSE: Duration = Duration::from_millis(100);
+const REBUILD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The current image and its delivery state.
 #[derive(Default)]
@@ -98,9 +98,9 @@ impl Images {
         !self.queue.borrow().is_empty()
     }
 
-    fn dequeue(&self, is_wanted: impl Fn(&Delivery) -> bool) -> Option<Delivery> {
+    fn dequeue(&self, predicate: impl Fn(&Delivery) -> bool) -> Option<Delivery> {
         let mut queue = self.queue.borrow_mut();
-        let at = queue.iter().position(is_wanted)?;
+        let at = queue.iter().position(predicate)?;
         queue.remove(at)
     }
 
@@ -150,7 +150,7 @@ impl Images {
             // Only leaders or replicas have changed.
             return;
         }
-        let before = without(&image, &deleted);
+        let before = without_topics(&image, &deleted);
         for coordinator in coordinators(shard).all_loaded() {
             let deliveries = before.iter().chain([&image]).map(|image| Delivery {
                 coordinator: Rc::clone(&coordinator),
@@ -178,20 +178,20 @@ async fn deliver(shard: Rc<Shard>) {
             sleep(millrace_runtime::now().saturating_duration_since(started_at)).await;
             pause_after_delivery().await;
         }
-        sleep(PAUSE).await;
+        sleep(REBUILD_INTERVAL).await;
     }
     images.is_delivering.set(false);
 }
 
 /// Returns the image without the named topics, or `None` if it contains none of them.
-fn without(image: &TopicsImage, names: &BTreeSet<String>) -> Option<Arc<TopicsImage>> {
-    let is_back = |name: &&String| image.by_name.contains_key(*name);
-    let back: Vec<&String> = names.iter().filter(is_back).collect();
-    if back.is_empty() {
+fn without_topics(image: &TopicsImage, names: &BTreeSet<String>) -> Option<Arc<TopicsImage>> {
+    let is_recreated = |name: &&String| image.by_name.contains_key(*name);
+    let recreated: Vec<&String> = names.iter().filter(is_recreated).collect();
+    if recreated.is_empty() {
         return None;
     }
     let mut image = image.clone();
-    for name in back {
+    for name in recreated {
         image.remove(name);
     }
     Some(Arc::new(image))

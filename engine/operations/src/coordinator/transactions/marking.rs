@@ -42,7 +42,7 @@ pub enum MarkerOrigin {
     /// A coordinator, which retries slow markers.
     Coordinator,
     /// An administrator, whose request is sent only once.
-    Person,
+    Administrator,
 }
 
 /// A marker for one partition.
@@ -92,7 +92,7 @@ pub async fn write_markers(
                     Some(log) if is_read_only(shard, log) => group_writes.push(match origin {
                         // The transaction wrote to an earlier topic of this name.
                         MarkerOrigin::Coordinator => ErrorCode::None,
-                        MarkerOrigin::Person => ErrorCode::PolicyViolation,
+                        MarkerOrigin::Administrator => ErrorCode::PolicyViolation,
                     }),
                     Some(log) => {
                         let log = shard.metadata().log_for_producers(log);
@@ -108,20 +108,23 @@ pub async fn write_markers(
         codes.push(group_writes);
     }
     let codes = RefCell::new(codes);
-    let all = of_owner.into_iter().map(|(owner, endings)| {
+    let writes = of_owner.into_iter().map(|(owner, pending_markers)| {
         let codes = &codes;
         async move {
-            let (places, endings): (Vec<_>, Vec<_>) = endings.into_iter().unzip();
-            let written = shard.on(owner, move |owner| write_here(owner, origin, endings));
+            let (positions, pending_markers): (Vec<_>, Vec<_>) =
+                pending_markers.into_iter().unzip();
+            let written = shard.on(owner, move |owner| {
+                write_locally(owner, origin, pending_markers)
+            });
             // A shard that has ended leads no partitions.
             for ((marker, partition), code) in
-                places.into_iter().zip(written.await.unwrap_or_default())
+                positions.into_iter().zip(written.await.unwrap_or_default())
             {
                 codes.borrow_mut()[marker][partition] = code;
             }
         }
     });
-    JoinAll::new(all).await;
+    JoinAll::new(writes).await;
     codes.into_inner()
 }
 
@@ -144,7 +147,7 @@ fn marker_of(to_write: &MarkerToWrite) -> (TransactionMarker, TransactionFlow) {
 
 fn locate(shard: &Shard, topic: &str, partition: u32) -> Option<LogId> {
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic_named(topic)?;
+    let topic = cluster.topic_by_name(topic)?;
     (partition < partition_count(topic)).then_some(LogId {
         topic: topic.id,
         partition: PartitionId(partition),
@@ -153,21 +156,21 @@ fn locate(shard: &Shard, topic: &str, partition: u32) -> Option<LogId> {
 
 /// Writes markers to partitions of this shard. A coordinator gets the results of the fast ones
 /// without waiting for slow ones.
-async fn write_here(
+async fn write_locally(
     shard: Rc<Shard>,
     origin: MarkerOrigin,
-    endings: Vec<PendingMarker>,
+    markers: Vec<PendingMarker>,
 ) -> Vec<ErrorCode> {
-    let writes: Vec<MarkerWrite> = endings.iter().map(|ending| begin(&shard, ending)).collect();
-    let is_awaited = |writes: &&MarkerWrite| writes.is_new || origin == MarkerOrigin::Person;
-    let all = async {
+    let writes: Vec<MarkerWrite> = markers.iter().map(|ending| begin(&shard, ending)).collect();
+    let is_awaited = |writes: &&MarkerWrite| writes.is_new || origin == MarkerOrigin::Administrator;
+    let all_written = async {
         for MarkerWrite { marker, .. } in writes.iter().filter(is_awaited) {
             marker.result.wait().await;
         }
     };
     match origin {
-        MarkerOrigin::Coordinator => or(all, sleep(MARKERS_TIMEOUT)).await,
-        MarkerOrigin::Person => all.await,
+        MarkerOrigin::Coordinator => or(all_written, sleep(MARKERS_TIMEOUT)).await,
+        MarkerOrigin::Administrator => all_written.await,
     }
     let results = writes.iter().map(|writes| writes.marker.result.raised());
     results
@@ -182,25 +185,25 @@ struct MarkerWrite {
 }
 
 fn begin(shard: &Rc<Shard>, ending: &PendingMarker) -> MarkerWrite {
-    let all = &shard.coordinators::<TransactionMachine>().shared.underway;
+    let all = &shard.coordinators::<TransactionMachine>().shared.in_flight;
     if let Some(marker) = all.0.borrow().get(&ending.key()) {
         return MarkerWrite {
             marker: Rc::clone(marker),
             is_new: false,
         };
     }
-    let marker = Rc::new_cyclic(|me| InFlightMarker {
-        ending: *ending,
+    let marker = Rc::new_cyclic(|weak_self| InFlightMarker {
+        pending: *ending,
         // In a later epoch it could follow newer records and end the wrong transaction.
         epoch: shard.leader_epoch(ending.log),
         shard: Rc::downgrade(shard),
-        me: Weak::clone(me),
+        weak_self: Weak::clone(weak_self),
         result: Signal::default(),
     });
     all.0.borrow_mut().insert(ending.key(), Rc::clone(&marker));
     let is_of_groups = {
         let cluster = shard.metadata().cluster();
-        let offsets = cluster.topic_named(GROUP_OFFSETS_TOPIC);
+        let offsets = cluster.topic_by_name(GROUP_OFFSETS_TOPIC);
         offsets.is_some_and(|topic| topic.id == ending.log.topic)
     };
     match shard.open_partition(ending.log) {
@@ -225,19 +228,23 @@ pub(super) struct InFlightMarkers(RefCell<HashMap<Key, Rc<InFlightMarker>>>);
 
 /// A marker in flight.
 struct InFlightMarker {
-    ending: PendingMarker,
+    pending: PendingMarker,
     /// The leader epoch in which it arrived.
     epoch: LeaderEpoch,
     shard: Weak<Shard>,
-    me: Weak<Self>,
+    weak_self: Weak<Self>,
     result: Signal<ErrorCode>,
 }
 
 impl InFlightMarker {
     /// Opens the partition and appends the marker.
     async fn open(&self, shard: &Rc<Shard>) {
-        match shard.partition(self.ending.log).await {
-            Ok(partition) if partition.leads_in().is_none_or(|epoch| epoch == self.epoch) => {
+        match shard.partition(self.pending.log).await {
+            Ok(partition)
+                if partition
+                    .leading_epoch()
+                    .is_none_or(|epoch| epoch == self.epoch) =>
+            {
                 self.append(&partition);
             }
             Ok(_) => self.end(ErrorCode::NotLeaderOrFollower),
@@ -247,23 +254,23 @@ impl InFlightMarker {
 
     /// Writes the marker through the group coordinator, which must apply it to its pending offsets.
     async fn write_group_marker(&self, shard: &Rc<Shard>) {
-        let PendingMarker { log, marker, flow } = self.ending;
+        let PendingMarker { log, marker, flow } = self.pending;
         self.end(groups::end_transaction(shard, log, self.epoch, marker, flow).await);
     }
 
     fn append(&self, partition: &Rc<Partition>) {
-        let Some(me) = self.me.upgrade() else {
+        let Some(this) = self.weak_self.upgrade() else {
             return;
         };
         let now = millrace_runtime::now();
         let produced = ProducedBatch {
-            sent: BatchInput::Marker(&self.ending.marker, self.ending.flow),
+            sent: BatchInput::Marker(&self.pending.marker, self.pending.flow),
             memory: None,
             growth: None,
             reception: Reception::default(),
             received_at: now,
             turn: now,
-            completion: me,
+            completion: this,
             slot: LaneSlot(0),
             acks: match is_planted(Planted::HastyMarker) {
                 true => Acks::Leader,
@@ -278,8 +285,8 @@ impl InFlightMarker {
 
     fn end(&self, code: ErrorCode) {
         if let Some(shard) = self.shard.upgrade() {
-            let all = &shard.coordinators::<TransactionMachine>().shared.underway;
-            all.0.borrow_mut().remove(&self.ending.key());
+            let in_flight = &shard.coordinators::<TransactionMachine>().shared.in_flight;
+            in_flight.0.borrow_mut().remove(&self.pending.key());
         }
         self.result.raise(code);
     }
@@ -289,13 +296,14 @@ impl Settle for InFlightMarker {
     fn settle(&self, _: LaneSlot, outcome: Outcome) {
         let code = ErrorCode::from_i16(outcome.ack.code);
         let shard = self.shard.upgrade().filter(|_| code == ErrorCode::None);
-        let partition = shard.and_then(|shard| shard.open_partition(self.ending.log));
+        let partition = shard.and_then(|shard| shard.open_partition(self.pending.log));
         let is_cached = |partition: &Rc<Partition>| partition.log().settings().write_caching;
-        let (Some(partition), Some(me)) = (partition.filter(is_cached), self.me.upgrade()) else {
+        let (Some(partition), Some(this)) = (partition.filter(is_cached), self.weak_self.upgrade())
+        else {
             return self.end(code);
         };
-        let flushing = async move { me.end(make_durable(&partition).await) };
-        spawn(Class::Foreground, flushing).detach();
+        let flush = async move { this.end(make_durable(&partition).await) };
+        spawn(Class::Foreground, flush).detach();
     }
 }
 

@@ -36,7 +36,7 @@ use millrace_transactions::{
 };
 
 use super::coordinator::Coordinator;
-use super::machine::{Counters, Effect, Machine, Replayed, ShellEvent};
+use super::machine::{Counters, Effect, Machine, ReplayEntry, ShellEvent};
 use super::topic::{self, CoordinatorTopic};
 use super::{Coordinators, ShardCoordinators};
 pub use joining::{InTransaction, admit};
@@ -47,7 +47,7 @@ pub use routing::{Transactions, rejection_of};
 use senders::Senders;
 
 /// Retry delay when the cluster cannot allocate producer ids.
-const PAUSE_WITHOUT_IDS: Duration = Duration::from_millis(100);
+const ID_ALLOCATION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state machine for the transactional ids of one `__transaction_state` partition.
 pub struct TransactionMachine(Machinery);
@@ -56,7 +56,7 @@ pub struct TransactionMachine(Machinery);
 #[derive(Default)]
 pub struct Shared {
     senders: Senders,
-    underway: InFlightMarkers,
+    in_flight: InFlightMarkers,
     layout: Layout,
 }
 
@@ -67,7 +67,7 @@ pub enum TransactionAction {
         markers: Vec<Marker>,
     },
     AllocateProducerIds,
-    GaveUp {
+    Abandoned {
         transactional_id: String,
         code: ErrorCode,
     },
@@ -91,7 +91,7 @@ impl Machine for TransactionMachine {
             segment_bytes: config.transaction_state_log_segment_bytes.0,
         },
     };
-    const WHAT: &'static str = "transactions";
+    const KIND: &'static str = "transactions";
     const COUNTERS: Counters = Counters {
         loads: Counter::TransactionLoads,
         records_replayed: Counter::TransactionRecordsReplayed,
@@ -103,10 +103,10 @@ impl Machine for TransactionMachine {
         Self(Machinery::new(settings(shard), epoch))
     }
 
-    fn replay(&mut self, entry: &Replayed<'_>) -> Result<(), RecordError> {
+    fn replay(&mut self, entry: &ReplayEntry<'_>) -> Result<(), RecordError> {
         match *entry {
-            Replayed::Record { key, value, .. } => self.0.replay(key, value),
-            Replayed::Marker(_) => Ok(()),
+            ReplayEntry::Record { key, value, .. } => self.0.replay(key, value),
+            ReplayEntry::Marker(_) => Ok(()),
         }
     }
 
@@ -157,10 +157,10 @@ impl Machine for TransactionMachine {
             TransactionEffect::AllocateProducerIds => {
                 Effect::Action(TransactionAction::AllocateProducerIds)
             }
-            TransactionEffect::GaveUp {
+            TransactionEffect::Abandoned {
                 transactional_id,
                 code,
-            } => Effect::Action(TransactionAction::GaveUp {
+            } => Effect::Action(TransactionAction::Abandoned {
                 transactional_id,
                 code,
             }),
@@ -181,7 +181,7 @@ impl Machine for TransactionMachine {
                 senders.send(shard, coordinator, to, markers);
             }
             TransactionAction::AllocateProducerIds => allocate_producer_ids(coordinator, shard),
-            TransactionAction::GaveUp {
+            TransactionAction::Abandoned {
                 transactional_id,
                 code,
             } => {
@@ -273,12 +273,12 @@ fn settings(shard: &Shard) -> TransactionSettings {
 
 fn leader(cluster: &Cluster, topic: &str, partition: u32) -> Leader {
     let partitions = cluster
-        .topic_named(topic)
+        .topic_by_name(topic)
         .map_or(&[][..], |topic| &topic.partitions);
     let at = usize::try_from(partition).ok();
     match at.and_then(|at| partitions.get(at)) {
         Some(partition) => partition.leader.map_or(Leader::None, Leader::At),
-        None => Leader::Gone,
+        None => Leader::Deleted,
     }
 }
 
@@ -290,7 +290,7 @@ fn allocate_producer_ids(coordinator: &Rc<Coordinator<TransactionMachine>>, shar
             Ok(block) => block,
             Err(rejection) => {
                 millrace_log::debug!(refusal = %rejection, "the transaction coordinator cannot allocate producer ids");
-                sleep(PAUSE_WITHOUT_IDS).await;
+                sleep(ID_ALLOCATION_BACKOFF).await;
                 (millrace_model::ProducerId::NONE, 0)
             }
         };

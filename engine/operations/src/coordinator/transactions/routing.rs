@@ -22,7 +22,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a producer waits for its id, and the interval between attempts.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(1);
-const PAUSE_FOR_IDS: Duration = Duration::from_millis(5);
+const PRODUCER_ID_BACKOFF: Duration = Duration::from_millis(5);
 
 /// The kind of client that refers to a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl<'a> Transactions<'a> {
             Ok(log) => self.call_with_retries(log, request).await,
             Err(rejection) => Err(rejection),
         };
-        response.unwrap_or_else(|rejection| Response::Failed(code_of_unasked(&rejection)))
+        response.unwrap_or_else(|rejection| Response::Failed(undelivered_error_code(&rejection)))
     }
 
     /// Retries while a freshly loaded coordinator has no producer ids yet. A client that got the
@@ -89,7 +89,7 @@ impl<'a> Transactions<'a> {
             if !is_early || millrace_runtime::now() >= until {
                 return Ok(response);
             }
-            sleep(PAUSE_FOR_IDS).await;
+            sleep(PRODUCER_ID_BACKOFF).await;
         }
     }
 
@@ -138,24 +138,24 @@ impl<'a> Transactions<'a> {
     /// # Errors
     /// A coordinator cannot be loaded.
     pub async fn list(self, filter: &ListFilter) -> Result<Vec<ListedTransaction>, Rejection> {
-        let mut all = Vec::new();
+        let mut transactions = Vec::new();
         let filter = filter.clone();
         let list = move |shard: Rc<Shard>| async move { list_local(&shard, filter).await };
         for listed in self.shard.on_all(list).await {
-            all.extend(listed??);
+            transactions.extend(listed??);
         }
-        Ok(all)
+        Ok(transactions)
     }
 
     async fn call_log(self, log: LogId, request: Request) -> Result<Response, Rejection> {
-        self.shard.metadata().led(log)?;
+        self.shard.metadata().leading_epoch(log)?;
         let query = async move |shard: Rc<Shard>| {
             let coordinators = shard.coordinators::<TransactionMachine>();
             let coordinator = coordinators.loaded(&shard, log).await?;
             let response = coordinator
                 .call(|ticket| Input::Request { ticket, request })
                 .await;
-            if is_from_memory(&response) && !shard.still_leads(coordinator.partition()).await {
+            if is_from_memory(&response) && !shard.is_still_leader(coordinator.partition()).await {
                 return Ok(TransactionMachine::moved());
             }
             Ok(response)
@@ -175,14 +175,14 @@ impl<'a> Transactions<'a> {
         };
         let to = shards.and_then(millrace_model::ShardCount::new);
         let to = to.map_or(ShardId(0), |shards| log.shard(shards));
-        let late = async {
+        let timed_out = async {
             sleep(RESPONSE_TIMEOUT).await;
             let message = format!("broker {broker} did not answer in time");
             Err(Rejection::new(ErrorCode::RequestTimedOut, message))
         };
         let response = self.shard.send_transaction_request(broker, to, request);
         // Clients retry only the coordinator's errors.
-        or(response, late).await.map_err(|it| match it.code {
+        or(response, timed_out).await.map_err(|it| match it.code {
             ErrorCode::BrokerNotAvailable => {
                 Rejection::new(ErrorCode::CoordinatorNotAvailable, it.message)
             }
@@ -228,11 +228,11 @@ async fn list_local(
     shard: &Rc<Shard>,
     filter: ListFilter,
 ) -> Result<Vec<ListedTransaction>, Rejection> {
-    let (mut all, mut pace) = (Vec::new(), shard.pace());
+    let (mut transactions, mut pace) = (Vec::new(), shard.pace());
     for coordinator in all_local::<TransactionMachine>(shard).await? {
         // The filter also visits transactions that it does not return.
-        let walked = coordinator.machine(|machine| machine.0.walked_by(&filter));
-        pace.steps(walked).await;
+        let scanned = coordinator.machine(|machine| machine.0.max_scanned(&filter));
+        pace.steps(scanned).await;
         let request = Request::List(filter.clone());
         let listed = coordinator.call(|ticket| Input::Request { ticket, request });
         let current = coordinator.once_stalled(shard, |machine| {
@@ -240,16 +240,16 @@ async fn list_local(
             Response::Listed(machine.0.list(now, &filter))
         });
         match or(listed, current).await {
-            Response::Listed(listed) => all.extend(listed),
+            Response::Listed(listed) => transactions.extend(listed),
             Response::Failed(code) => return Err(rejection_of(code)),
             _ => {}
         }
     }
-    Ok(all)
+    Ok(transactions)
 }
 
 /// Returns the error code for a request that did not reach its coordinator.
-fn code_of_unasked(rejection: &Rejection) -> ErrorCode {
+fn undelivered_error_code(rejection: &Rejection) -> ErrorCode {
     match rejection.code {
         code @ (ErrorCode::InvalidProducerIdMapping | ErrorCode::InvalidRequest) => code,
         _ => code_of(rejection),

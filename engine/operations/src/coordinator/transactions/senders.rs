@@ -25,7 +25,7 @@ use crate::coordinator::ShardCoordinators;
 use crate::coordinator::coordinator::Coordinator;
 
 /// Maximum concurrent requests per broker.
-const CARRIERS: usize = 2;
+const MAX_IN_FLIGHT_REQUESTS: usize = 2;
 
 /// Maximum markers per request.
 const MAX_MARKERS: usize = 500;
@@ -43,7 +43,7 @@ pub(crate) struct Senders {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
     /// The number of unanswered markers of each coordinator.
     unanswered: RefCell<BTreeMap<Leadership, usize>>,
-    answered: Notify,
+    completed: Notify,
 }
 
 /// A coordinator's log and its leader epoch. Partition leaders reject markers from earlier epochs.
@@ -52,7 +52,7 @@ type Leadership = (LogId, LeaderEpoch);
 #[derive(Default)]
 struct Queue {
     waiting: RefCell<VecDeque<Outgoing>>,
-    carriers: Cell<usize>,
+    active_senders: Cell<usize>,
 }
 
 struct Outgoing {
@@ -70,40 +70,40 @@ impl Senders {
         to: BrokerId,
         markers: Vec<Marker>,
     ) {
-        let of = (coordinator.log(), coordinator.epoch());
-        *self.unanswered.borrow_mut().entry(of).or_default() += markers.len();
+        let leadership = (coordinator.log(), coordinator.epoch());
+        *self.unanswered.borrow_mut().entry(leadership).or_default() += markers.len();
         let queue = Rc::clone(self.queues.borrow_mut().entry(to).or_default());
         let outgoing = markers.into_iter().map(|marker| Outgoing {
             coordinator: Rc::downgrade(coordinator),
-            of,
+            of: leadership,
             marker,
         });
         queue.waiting.borrow_mut().extend(outgoing);
-        if queue.carriers.get() < CARRIERS {
-            queue.carriers.set(queue.carriers.get() + 1);
+        if queue.active_senders.get() < MAX_IN_FLIGHT_REQUESTS {
+            queue.active_senders.set(queue.active_senders.get() + 1);
             let carrier = Rc::clone(shard);
             shard.spawn(async move {
                 send_markers(&carrier, to, &queue).await;
-                queue.carriers.set(queue.carriers.get() - 1);
+                queue.active_senders.set(queue.active_senders.get() - 1);
             });
         }
     }
 
     /// Waits until no marker of this log and epoch is in flight.
-    pub(super) async fn quiesced(&self, of: Leadership) {
+    pub(super) async fn quiesced(&self, leadership: Leadership) {
         loop {
-            let responded = self.answered.notified();
-            if !self.unanswered.borrow().contains_key(&of) {
+            let notified = self.completed.notified();
+            if !self.unanswered.borrow().contains_key(&leadership) {
                 return;
             }
-            responded.await;
+            notified.await;
         }
     }
 
     fn respond(&self, outgoing: &Outgoing, codes: Vec<ErrorCode>) {
         if let Some(coordinator) = outgoing.coordinator.upgrade() {
             let marker = outgoing.marker.id;
-            coordinator.feed(Input::MarkerAnswered { marker, codes });
+            coordinator.feed(Input::MarkerResponse { marker, codes });
         }
         let mut unanswered = self.unanswered.borrow_mut();
         if let Some(count) = unanswered.get_mut(&outgoing.of) {
@@ -111,7 +111,7 @@ impl Senders {
             if *count == 0 {
                 unanswered.remove(&outgoing.of);
                 drop(unanswered);
-                self.answered.notify();
+                self.completed.notify();
             }
         }
     }
@@ -130,15 +130,17 @@ async fn send_markers(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
             return;
         }
         // Drop the markers of a discarded machine: its successor sends them again.
-        let is_wanted = |outgoing: &Outgoing| {
+        let is_current = |outgoing: &Outgoing| {
             let coordinator = outgoing.coordinator.upgrade();
             coordinator.is_some_and(|coordinator| !coordinator.has_ended())
         };
-        let (wanted, unwanted): (Vec<_>, Vec<_>) = batch.into_iter().partition(is_wanted);
-        for outgoing in &unwanted {
+        let (current, stale): (Vec<_>, Vec<_>) = batch.into_iter().partition(is_current);
+        for outgoing in &stale {
             senders.respond(outgoing, Vec::new());
         }
-        let markers = wanted.iter().map(|outgoing| wire::marker(&outgoing.marker));
+        let markers = current
+            .iter()
+            .map(|outgoing| wire::marker(&outgoing.marker));
         let result = write(shard, to, markers.collect()).await;
         let result = match result {
             Ok(result) => result,
@@ -151,7 +153,7 @@ async fn send_markers(shard: &Rc<Shard>, to: BrokerId, queue: &Queue) {
             }
         };
         let mut result = result.into_iter();
-        for outgoing in &wanted {
+        for outgoing in &current {
             senders.respond(outgoing, result.next().unwrap_or_default());
         }
     }
@@ -171,12 +173,12 @@ async fn write(
     }
     let request = TransactionRequest::WriteMarkers(markers);
     let pending = shard.send_transaction_request(to, ShardId(0), request);
-    let late = async {
+    let timed_out = async {
         sleep(RESPONSE_TIMEOUT).await;
         let message = format!("broker {to} did not answer in time");
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    match or(pending, late).await? {
+    match or(pending, timed_out).await? {
         TransactionResponse::Marked(codes) => Ok(codes
             .into_iter()
             .map(|codes| codes.into_iter().map(ErrorCode::from_i16).collect())

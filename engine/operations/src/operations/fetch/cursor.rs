@@ -7,7 +7,7 @@ use futures_lite::future::or;
 use millrace_model::{ErrorCode, FRAME_HEADER_LEN, LeaderEpoch, Offset};
 use millrace_replication::Rejection;
 use millrace_shard::pages::Run;
-use millrace_shard::partition::{Partition, RecordLocation, end_unknown};
+use millrace_shard::partition::{Partition, RecordLocation, high_watermark_unknown};
 use millrace_shard::shard::Shard;
 use millrace_storage::AbortedTransaction;
 
@@ -49,7 +49,9 @@ pub async fn open(
     };
     // A lower end would reject a consumer that is further ahead, and stop a read to the end too
     // early.
-    let promised = partition.promised_end().ok_or_else(end_unknown)?;
+    let promised = partition
+        .advertised_end()
+        .ok_or_else(high_watermark_unknown)?;
     check_offset(partition, start, promised)?;
     // A transaction may stay open for a long time.
     let committed = partition.high_watermark();
@@ -69,7 +71,7 @@ async fn find_start(
     from: Position,
     isolation: Isolation,
 ) -> Result<Offset, Rejection> {
-    partition.check_leads()?;
+    partition.check_leader()?;
     let found = match locate(partition, from, isolation).await? {
         Some(found) => Some(found),
         None => locate(partition, Position::Latest, isolation).await?,
@@ -86,9 +88,9 @@ pub struct Cursor<'a> {
     start: Offset,
     position: Offset,
     /// The metrics include the frames before this offset.
-    counted: Offset,
+    counted_end: Offset,
     /// The leader epoch in which the cursor was created.
-    led_in: Option<LeaderEpoch>,
+    leader_epoch: Option<LeaderEpoch>,
     /// `Device` if a read has needed the device since the consumer was last at the end.
     source: Source,
     /// Whether the last read was given up because the disk had stalled.
@@ -108,8 +110,8 @@ impl<'a> Cursor<'a> {
             reads,
             start,
             position: start,
-            counted: Offset::ZERO,
-            led_in: partition.leads_in(),
+            counted_end: Offset::ZERO,
+            leader_epoch: partition.leading_epoch(),
             source: Source::Memory,
             is_stalled: false,
         }
@@ -198,10 +200,10 @@ impl<'a> Cursor<'a> {
 
     /// Adds the frames that are read for the first time to the metrics.
     fn count(&mut self, run: &Run) {
-        if run.base >= self.counted {
+        if run.base >= self.counted_end {
             self.partition.count_consumed(run);
         } else if let Some((at, first)) =
-            headers(run).find(|(_, it)| it.base_offset >= self.counted)
+            headers(run).find(|(_, it)| it.base_offset >= self.counted_end)
         {
             let rest = Run {
                 range: run.range.start + at - FRAME_HEADER_LEN..run.range.end,
@@ -210,12 +212,12 @@ impl<'a> Cursor<'a> {
             };
             self.partition.count_consumed(&rest);
         }
-        self.counted = self.counted.max(run.next);
+        self.counted_end = self.counted_end.max(run.next);
     }
 
     fn check_replica(&self) -> Result<(), ErrorCode> {
         match self.reads.source {
-            ReadSource::Leader if self.partition.leads_in() == self.led_in => Ok(()),
+            ReadSource::Leader if self.partition.leading_epoch() == self.leader_epoch => Ok(()),
             ReadSource::Leader => Err(ErrorCode::NotLeaderOrFollower),
             ReadSource::InSync => {
                 let in_sync = self.reads.source.check(self.shard, self.partition.id());

@@ -34,12 +34,12 @@ fn check_offset(partition: &Partition, offset: Offset, end: Offset) -> Result<()
     if partition.is_read_only() && offset >= partition.log_start() {
         return Ok(());
     }
-    if partition.follows() && offset > partition.log_end() {
+    if partition.is_follower() && offset > partition.log_end() {
         let message = format!("offset {offset} has not been replicated to this replica yet");
         return Err(Rejection::new(ErrorCode::OffsetNotAvailable, message));
     }
     let log_start = partition.log_start();
-    if offset < log_start || offset > end && !partition.follows() {
+    if offset < log_start || offset > end && !partition.is_follower() {
         let message = format!("offset {offset} is outside the range {log_start} to {end}");
         return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message));
     }

@@ -24,10 +24,10 @@ impl ConsumerLocation {
         partition.is_leader()
             && !cluster
                 .broker(shard.broker())
-                .is_some_and(|it| self.is_near(it))
+                .is_some_and(|it| self.is_same_rack(it))
     }
 
-    fn is_near(&self, broker: &Broker) -> bool {
+    fn is_same_rack(&self, broker: &Broker) -> bool {
         broker.rack.as_deref() == Some(&*self.rack)
     }
 }
@@ -44,16 +44,18 @@ pub(super) fn preferred_read_replica(
     if !location.may_be_redirected(shard, partition) {
         return None;
     }
-    let is_near = |id: BrokerId| {
+    let is_candidate = |id: BrokerId| {
         let broker = cluster.broker(id);
-        broker.is_some_and(|broker| location.is_near(broker) && serves(broker, &location.endpoint))
+        broker.is_some_and(|broker| {
+            location.is_same_rack(broker) && serves_endpoint(broker, &location.endpoint)
+        })
     };
     let followers = partition.followers_in_sync().into_iter();
-    let near = followers.filter(|(id, end)| *end >= offset && is_near(*id));
-    let furthest = near.max_by_key(|(id, end)| (*end, Reverse(*id)));
-    furthest.map(|(id, _)| id)
+    let candidates = followers.filter(|(id, end)| *end >= offset && is_candidate(*id));
+    let most_caught_up = candidates.max_by_key(|(id, end)| (*end, Reverse(*id)));
+    most_caught_up.map(|(id, _)| id)
 }
 
-fn serves(broker: &Broker, endpoint: &str) -> bool {
+fn serves_endpoint(broker: &Broker, endpoint: &str) -> bool {
     broker.state == BrokerState::Active && kafka_endpoint(broker, endpoint).is_some()
 }

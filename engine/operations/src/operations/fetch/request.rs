@@ -51,7 +51,7 @@ pub struct Fetched {
 /// Records, or a redirection.
 pub enum Portion {
     /// There are no new records, or the limit is zero.
-    Nothing,
+    Empty,
     /// The next frame has this size, which exceeds the limit.
     TooLarge(usize),
     /// The records are being loaded from the object store or from a stalled disk.
@@ -112,7 +112,7 @@ pub async fn fetch(
     requested: Fetch<'_>,
 ) -> Result<Fetched, ErrorCode> {
     check_epoch(partition, requested.leader_epoch)?;
-    if let Some(code) = partition.ended_with() {
+    if let Some(code) = partition.close_reason() {
         return Err(code);
     }
     let ends = || {
@@ -158,7 +158,7 @@ async fn portion(
     }
     // The leader's high watermark may be ahead of a follower's. Data above the follower's may still
     // be truncated.
-    let is_ahead = partition.follows() && offset > partition.high_watermark();
+    let is_ahead = partition.is_follower() && offset > partition.high_watermark();
     if !is_ahead
         && !partition.is_read_only()
         && let Some(last_fetched) = requested.last_fetched_epoch
@@ -168,11 +168,11 @@ async fn portion(
     }
     check_offset(partition, offset, partition.log().accepted_end()).map_err(|it| it.code)?;
     // Otherwise a consumer that reads to the end would stop before committed records.
-    if end <= offset && partition.promised_end().is_none() {
+    if end <= offset && partition.advertised_end().is_none() {
         return Ok(Portion::OffsetsUnknown);
     }
     if is_ahead {
-        return Ok(Portion::Nothing);
+        return Ok(Portion::Empty);
     }
     if let Some(location) = requested.location
         && let Some(preferred_replica) = preferred_read_replica(shard, partition, location, offset)
@@ -182,7 +182,7 @@ async fn portion(
     let offset = match requested.resume_at {
         // The next request reports the loss or waits for the store.
         Some(at) if partition.is_lost_at(at) || partition.reads_remotely(at) => {
-            return Ok(Portion::Nothing);
+            return Ok(Portion::Empty);
         }
         at => at.unwrap_or(offset),
     };
@@ -198,14 +198,14 @@ async fn portion(
     if offset >= end && !partition.is_damaged()
         || requested.max_bytes == 0 && !requested.at_least_one
     {
-        return Ok(Portion::Nothing);
+        return Ok(Portion::Empty);
     }
     if partition.should_report_loss(offset, requested.reader) {
         return Err(ErrorCode::CorruptMessage);
     }
     match frames_unless_stalled(shard, partition, offset, requested).await {
         // The records before the error are delivered, and the next request reports it.
-        Err(_) if requested.resume_at.is_some() => Ok(Portion::Nothing),
+        Err(_) if requested.resume_at.is_some() => Ok(Portion::Empty),
         read => read,
     }
 }
@@ -216,7 +216,7 @@ async fn frames_unless_stalled(
     offset: Offset,
     requested: Fetch<'_>,
 ) -> Result<Portion, ErrorCode> {
-    if !shard.directories().has_several() || partition.log().is_in_tail(offset) {
+    if !shard.directories().has_multiple() || partition.log().is_in_tail(offset) {
         return frames(shard, partition, offset, requested).await;
     }
     // The request may also have partitions on healthy disks.
@@ -254,7 +254,7 @@ async fn frames(
         let next = match runs.last() {
             Some(last) if len <= requested.max_bytes || requested.at_least_one => last.next,
             Some(_) => return Ok(Portion::TooLarge(len)),
-            None => return Ok(Portion::Nothing),
+            None => return Ok(Portion::Empty),
         };
         if runs.iter().any(has_records) || next >= requested.isolation.end(partition) {
             let aborted = match requested.isolation {

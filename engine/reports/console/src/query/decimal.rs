@@ -50,7 +50,7 @@ impl Decimal {
     }
 
     /// Returns a key that orders numbers by absolute value.
-    fn size(&self) -> (bool, i64, &[u8]) {
+    fn magnitude(&self) -> (bool, i64, &[u8]) {
         (!self.digits.is_empty(), self.exponent, &self.digits)
     }
 }
@@ -72,8 +72,8 @@ fn exponent(text: &str) -> Option<i64> {
 impl Ord for Decimal {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.is_negative, other.is_negative) {
-            (false, false) => self.size().cmp(&other.size()),
-            (true, true) => other.size().cmp(&self.size()),
+            (false, false) => self.magnitude().cmp(&other.magnitude()),
+            (true, true) => other.magnitude().cmp(&self.magnitude()),
             (is_negative, _) if is_negative => Ordering::Less,
             _ => Ordering::Greater,
         }
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn numbers_are_ordered_by_value() {
-        let rising = [
+        let ascending = [
             "-1e400",
             "-20",
             "-3",
@@ -116,12 +116,12 @@ mod tests {
             "1e400",
             "2e400",
         ];
-        for (at, one) in rising.iter().enumerate() {
-            for (other_at, other) in rising.iter().enumerate() {
+        for (at, left) in ascending.iter().enumerate() {
+            for (other_at, other) in ascending.iter().enumerate() {
                 assert_eq!(
-                    read(one).cmp(&read(other)),
+                    read(left).cmp(&read(other)),
                     at.cmp(&other_at),
-                    "{one} {other}"
+                    "{left} {other}"
                 );
             }
         }
@@ -129,14 +129,14 @@ mod tests {
 
     #[test]
     fn equivalent_notations_are_equal() {
-        for (one, other) in [
+        for (left, other) in [
             ("100", "1e2"),
             ("1.50", "1.5"),
             ("0.001", "1E-3"),
             ("-0", "0.0"),
             ("007", "+7"),
         ] {
-            assert_eq!(read(one), read(other));
+            assert_eq!(read(left), read(other));
         }
         for text in [
             "",
@@ -161,9 +161,9 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(7);
         for _ in 0..5_000 {
             let bits = random.u32(1..64);
-            let (one, other) = (random.i64(..) >> bits, random.i64(..) >> bits);
-            let (a, b) = (read(&one.to_string()), read(&other.to_string()));
-            assert_eq!(a.cmp(&b), one.cmp(&other), "{one} {other}");
+            let (left, other) = (random.i64(..) >> bits, random.i64(..) >> bits);
+            let (a, b) = (read(&left.to_string()), read(&other.to_string()));
+            assert_eq!(a.cmp(&b), left.cmp(&other), "{left} {other}");
         }
     }
 }

@@ -48,9 +48,9 @@ pub fn fuzz(data: &[u8]) {
         .expect("the records are not compressed")
         .map_while(Result::ok)
     {
-        let found = query.matches(0, &record);
+        let is_match = query.matches(0, &record);
         assert!(
-            !found || query.may_match(batch.bytes()) && query.may_match_in(0),
+            !is_match || query.may_match(batch.bytes()) && query.may_match_in(0),
             "the prefilter must not drop a matching record"
         );
     }

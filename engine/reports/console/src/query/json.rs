@@ -48,27 +48,27 @@ impl<'a> RawValue<'a> {
 
 /// Returns the value at `path`.
 pub(super) fn find<'a>(json: &'a [u8], path: &[Step]) -> Option<RawValue<'a>> {
-    let mut walk = Walk { json, at: 0 };
+    let mut scanner = Scanner { json, at: 0 };
     for step in path {
         match step {
-            Step::Name(name) => walk.enter_member(name)?,
-            Step::Index(index) => walk.enter_element(*index)?,
+            Step::Name(name) => scanner.enter_member(name)?,
+            Step::Index(index) => scanner.enter_element(*index)?,
         }
     }
-    walk.skip_spaces();
-    let begin = walk.at;
-    walk.skip_value()?;
-    std::str::from_utf8(&json[begin..walk.at])
+    scanner.skip_spaces();
+    let begin = scanner.at;
+    scanner.skip_value()?;
+    std::str::from_utf8(&json[begin..scanner.at])
         .ok()
         .map(RawValue)
 }
 
-struct Walk<'a> {
+struct Scanner<'a> {
     json: &'a [u8],
     at: usize,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Scanner<'a> {
     fn peek(&self) -> Option<u8> {
         self.json.get(self.at).copied()
     }
@@ -200,7 +200,7 @@ fn unescaped(text: &str) -> Cow<'_, str> {
             'r' => plain.push('\r'),
             'b' => plain.push('\u{8}'),
             'f' => plain.push('\u{c}'),
-            'u' => plain.push(letter(&mut rest)),
+            'u' => plain.push(unicode_escape(&mut rest)),
             other => plain.push(other),
         }
     }
@@ -209,7 +209,7 @@ fn unescaped(text: &str) -> Cow<'_, str> {
 }
 
 /// Decodes the four hex digits of a Unicode escape, or of a surrogate pair.
-fn letter(rest: &mut &str) -> char {
+fn unicode_escape(rest: &mut &str) -> char {
     let unit = |rest: &mut &str| {
         let unit = rest
             .get(..4)
@@ -222,11 +222,11 @@ fn letter(rest: &mut &str) -> char {
     };
     let mut units = vec![first];
     if (0xd800..0xdc00).contains(&first)
-        && let Some(mut behind) = rest.strip_prefix("\\u")
-        && let Some(second) = unit(&mut behind)
+        && let Some(mut after_prefix) = rest.strip_prefix("\\u")
+        && let Some(second) = unit(&mut after_prefix)
     {
         units.push(second);
-        *rest = behind;
+        *rest = after_prefix;
     }
     let mut letters = char::decode_utf16(units);
     let letter = letters.next().and_then(Result::ok);

@@ -60,11 +60,11 @@ struct Term {
     /// Whether `or` precedes the term.
     starts_alternative: bool,
     is_negated: bool,
-    test: Test,
+    test: Predicate,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Test {
+enum Predicate {
     Anywhere(String),
     Null,
     Partition(Comparison, u64),
@@ -77,12 +77,12 @@ enum Test {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Comparison {
-    Is,
-    IsNot,
-    Below,
-    Above,
-    AtMost,
-    AtLeast,
+    Equal,
+    NotEqual,
+    Less,
+    Greater,
+    LessOrEqual,
+    GreaterOrEqual,
     Contains,
 }
 
@@ -123,10 +123,10 @@ impl Query {
     ) -> bool {
         self.any_alternative(|term| {
             let record = match term.test {
-                Test::Size(..) => stored,
+                Predicate::Size(..) => stored,
                 _ => decoded,
             };
-            term.test.holds(partition, record) != term.is_negated
+            term.test.matches(partition, record) != term.is_negated
         })
     }
 
@@ -140,8 +140,8 @@ impl Query {
     #[must_use]
     pub fn may_match_in(&self, partition: u32) -> bool {
         self.any_alternative(|term| match &term.test {
-            Test::Partition(comparison, number) => {
-                comparison.holds(u64::from(partition).cmp(number)) != term.is_negated
+            Predicate::Partition(comparison, number) => {
+                comparison.matches(u64::from(partition).cmp(number)) != term.is_negated
             }
             _ => true,
         })
@@ -152,12 +152,14 @@ impl Query {
     pub fn may_match(&self, records: &[u8]) -> bool {
         self.any_alternative(|term| match &term.test {
             _ if term.is_negated => true,
-            Test::Anywhere(text)
-            | Test::Key(Comparison::Is | Comparison::Contains, text)
-            | Test::Header(_, Comparison::Is | Comparison::Contains, text) => {
+            Predicate::Anywhere(text)
+            | Predicate::Key(Comparison::Equal | Comparison::Contains, text)
+            | Predicate::Header(_, Comparison::Equal | Comparison::Contains, text) => {
                 contains(records, text)
             }
-            Test::Value(path, Comparison::Contains | Comparison::Is, text) if path.is_empty() => {
+            Predicate::Value(path, Comparison::Contains | Comparison::Equal, text)
+                if path.is_empty() =>
+            {
                 contains(records, text)
             }
             _ => true,
@@ -171,7 +173,7 @@ impl Query {
             return None;
         }
         self.terms.iter().find_map(|term| match &term.test {
-            Test::Key(Comparison::Is, key) if !term.is_negated => Some(key.as_str()),
+            Predicate::Key(Comparison::Equal, key) if !term.is_negated => Some(key.as_str()),
             _ => None,
         })
     }
@@ -182,32 +184,32 @@ impl Query {
         self.terms.iter().map(ToString::to_string).collect()
     }
 
-    fn any_alternative(&self, holds: impl Fn(&Term) -> bool) -> bool {
+    fn any_alternative(&self, is_match: impl Fn(&Term) -> bool) -> bool {
         let mut alternatives = self.terms.chunk_by(|_, next| !next.starts_alternative);
-        self.is_empty() || alternatives.any(|terms| terms.iter().all(&holds))
+        self.is_empty() || alternatives.any(|terms| terms.iter().all(&is_match))
     }
 }
 
-impl Test {
-    fn holds(&self, partition: u32, record: &Record<'_>) -> bool {
+impl Predicate {
+    fn matches(&self, partition: u32, record: &Record<'_>) -> bool {
         let (key, value) = (record.key, record.value);
         match self {
             Self::Anywhere(text) => {
-                let mut own = [key, value].into_iter().flatten();
-                own.any(|bytes| contains(bytes, text))
+                let mut fields = [key, value].into_iter().flatten();
+                fields.any(|bytes| contains(bytes, text))
                     || record.headers().any(|header| {
-                        let mut own = [Some(header.key), header.value].into_iter().flatten();
-                        own.any(|bytes| contains(bytes, text))
+                        let mut fields = [Some(header.key), header.value].into_iter().flatten();
+                        fields.any(|bytes| contains(bytes, text))
                     })
             }
             Self::Null => value.is_none(),
             Self::Partition(comparison, number) => {
-                comparison.holds(u64::from(partition).cmp(number))
+                comparison.matches(u64::from(partition).cmp(number))
             }
-            Self::Offset(comparison, number) => comparison.holds(record.offset.0.cmp(number)),
+            Self::Offset(comparison, number) => comparison.matches(record.offset.0.cmp(number)),
             Self::Size(comparison, size) => {
                 let len = value.map_or(0, <[u8]>::len) as u64;
-                comparison.holds(len.cmp(size))
+                comparison.matches(len.cmp(size))
             }
             Self::Key(comparison, text) => comparison.of_bytes(key, text),
             Self::Header(name, comparison, text) => {
@@ -215,7 +217,7 @@ impl Test {
                     .headers()
                     .filter(|header| header.key == name.as_bytes());
                 match comparison {
-                    Comparison::IsNot => of_name.all(|it| comparison.of_bytes(it.value, text)),
+                    Comparison::NotEqual => of_name.all(|it| comparison.of_bytes(it.value, text)),
                     _ => of_name.any(|it| comparison.of_bytes(it.value, text)),
                 }
             }
@@ -224,75 +226,77 @@ impl Test {
             }
             Self::Value(path, comparison, text) => {
                 let found = value.and_then(|value| json::find(value, path));
-                comparison.of_json(found.as_ref(), text)
+                comparison.matches_json(found.as_ref(), text)
             }
         }
     }
 }
 
 impl Comparison {
-    fn holds(self, found: Ordering) -> bool {
+    fn matches(self, ordering: Ordering) -> bool {
         match self {
-            Self::Is | Self::Contains => found.is_eq(),
-            Self::IsNot => found.is_ne(),
-            Self::Below => found.is_lt(),
-            Self::Above => found.is_gt(),
-            Self::AtMost => found.is_le(),
-            Self::AtLeast => found.is_ge(),
+            Self::Equal | Self::Contains => ordering.is_eq(),
+            Self::NotEqual => ordering.is_ne(),
+            Self::Less => ordering.is_lt(),
+            Self::Greater => ordering.is_gt(),
+            Self::LessOrEqual => ordering.is_le(),
+            Self::GreaterOrEqual => ordering.is_ge(),
         }
     }
 
     /// Compares raw bytes with `text`. An absent field matches only `!=`.
-    fn of_bytes(self, found: Option<&[u8]>, text: &str) -> bool {
-        let Some(found) = found else {
-            return self == Self::IsNot;
+    fn of_bytes(self, actual: Option<&[u8]>, text: &str) -> bool {
+        let Some(actual) = actual else {
+            return self == Self::NotEqual;
         };
         match self {
-            Self::Contains => contains(found, text),
-            Self::Is => found == text.as_bytes(),
-            Self::IsNot => found != text.as_bytes(),
+            Self::Contains => contains(actual, text),
+            Self::Equal => actual == text.as_bytes(),
+            Self::NotEqual => actual != text.as_bytes(),
             _ => match (
-                std::str::from_utf8(found).ok().and_then(Decimal::parse),
+                std::str::from_utf8(actual).ok().and_then(Decimal::parse),
                 Decimal::parse(text),
             ) {
-                (Some(found), Some(number)) => self.holds(found.cmp(&number)),
-                _ => self.holds(found.cmp(text.as_bytes())),
+                (Some(actual), Some(number)) => self.matches(actual.cmp(&number)),
+                _ => self.matches(actual.cmp(text.as_bytes())),
             },
         }
     }
 
-    fn of_json(self, found: Option<&RawValue<'_>>, text: &str) -> bool {
-        let Some(found) = found else {
-            return self == Self::IsNot;
+    fn matches_json(self, actual: Option<&RawValue<'_>>, text: &str) -> bool {
+        let Some(actual) = actual else {
+            return self == Self::NotEqual;
         };
-        let plain = found.text();
+        let plain = actual.text();
         if self == Self::Contains {
             return plain.contains(text);
         }
         let numbers = (
-            found.is_number(),
+            actual.is_number(),
             Decimal::parse(&plain),
             Decimal::parse(text),
         );
         match numbers {
-            (true, Some(found), Some(number)) => self.holds(found.cmp(&number)),
+            (true, Some(actual), Some(number)) => self.matches(actual.cmp(&number)),
             // A quoted number is compared numerically by the ordering operators.
-            (false, Some(found), Some(number)) if !matches!(self, Self::Is | Self::IsNot) => {
-                self.holds(found.cmp(&number))
+            (false, Some(actual), Some(number))
+                if !matches!(self, Self::Equal | Self::NotEqual) =>
+            {
+                self.matches(actual.cmp(&number))
             }
-            (true, ..) => self == Self::IsNot,
-            _ => self.holds((*plain).cmp(text)),
+            (true, ..) => self == Self::NotEqual,
+            _ => self.matches((*plain).cmp(text)),
         }
     }
 
-    const fn words(self) -> &'static str {
+    const fn description(self) -> &'static str {
         match self {
-            Self::Is => "is",
-            Self::IsNot => "is not",
-            Self::Below => "is below",
-            Self::Above => "is above",
-            Self::AtMost => "is at most",
-            Self::AtLeast => "is at least",
+            Self::Equal => "is",
+            Self::NotEqual => "is not",
+            Self::Less => "is below",
+            Self::Greater => "is above",
+            Self::LessOrEqual => "is at most",
+            Self::GreaterOrEqual => "is at least",
             Self::Contains => "contains",
         }
     }
@@ -311,17 +315,27 @@ impl fmt::Display for Term {
             write!(f, "not: ")?;
         }
         match &self.test {
-            Test::Anywhere(text) => write!(f, "contains {text}"),
-            Test::Null => write!(f, "has no value"),
-            Test::Partition(how, number) => write!(f, "partition {} {number}", how.words()),
-            Test::Offset(how, number) => write!(f, "offset {} {number}", how.words()),
-            Test::Size(how, size) => write!(f, "size {} {size} bytes", how.words()),
-            Test::Key(how, text) => write!(f, "key {} {text}", how.words()),
-            Test::Header(name, how, text) => write!(f, "header {name} {} {text}", how.words()),
-            Test::Value(path, how, text) => {
+            Predicate::Anywhere(text) => write!(f, "contains {text}"),
+            Predicate::Null => write!(f, "has no value"),
+            Predicate::Partition(comparison, number) => {
+                write!(f, "partition {} {number}", comparison.description())
+            }
+            Predicate::Offset(comparison, number) => {
+                write!(f, "offset {} {number}", comparison.description())
+            }
+            Predicate::Size(comparison, size) => {
+                write!(f, "size {} {size} bytes", comparison.description())
+            }
+            Predicate::Key(comparison, text) => {
+                write!(f, "key {} {text}", comparison.description())
+            }
+            Predicate::Header(name, comparison, text) => {
+                write!(f, "header {name} {} {text}", comparison.description())
+            }
+            Predicate::Value(path, comparison, text) => {
                 write!(f, "value")?;
                 path.iter().try_for_each(|step| write!(f, "{step}"))?;
-                write!(f, " {} {text}", how.words())
+                write!(f, " {} {text}", comparison.description())
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The query parser.
 
 use super::json::Step;
-use super::{Comparison, Fault, MAX_LEN, MAX_TERMS, Query, Term, Test};
+use super::{Comparison, Fault, MAX_LEN, MAX_TERMS, Predicate, Query, Term};
 
 /// Size units, longest first.
 const UNITS: [(&str, u64); 9] = [
@@ -18,13 +18,13 @@ const UNITS: [(&str, u64); 9] = [
 
 /// Comparison operators. An operator precedes any other that is its prefix.
 const COMPARISONS: [(&str, Comparison); 8] = [
-    ("!=", Comparison::IsNot),
-    ("<=", Comparison::AtMost),
-    (">=", Comparison::AtLeast),
-    ("<", Comparison::Below),
-    (">", Comparison::Above),
-    ("=", Comparison::Is),
-    (":", Comparison::Is),
+    ("!=", Comparison::NotEqual),
+    ("<=", Comparison::LessOrEqual),
+    (">=", Comparison::GreaterOrEqual),
+    ("<", Comparison::Less),
+    (">", Comparison::Greater),
+    ("=", Comparison::Equal),
+    (":", Comparison::Equal),
     ("~", Comparison::Contains),
 ];
 
@@ -67,7 +67,7 @@ pub(super) fn parse(text: &str) -> Result<Query, Fault> {
             parenthesis.get_or_insert(reader.at);
         }
         let term = reader.term(is_or)?;
-        has_newer_syntax |= is_or || is_and || matches!(term.test, Test::Offset(..));
+        has_newer_syntax |= is_or || is_and || matches!(term.test, Predicate::Offset(..));
         terms.push(term);
     }
 }
@@ -82,10 +82,10 @@ impl<'a> Reader<'a> {
         self.at += rest.len() - rest.trim_start().len();
     }
 
-    fn skip(&mut self, what: &str) -> bool {
-        let stands = self.rest().starts_with(what);
-        self.at += if stands { what.len() } else { 0 };
-        stands
+    fn skip(&mut self, prefix: &str) -> bool {
+        let is_present = self.rest().starts_with(prefix);
+        self.at += if is_present { prefix.len() } else { 0 };
+        is_present
     }
 
     fn fault(&self, at: usize, message: impl Into<String>) -> Fault {
@@ -98,13 +98,13 @@ impl<'a> Reader<'a> {
     /// Skips `word`, in any case, if another term follows it.
     fn conjunction(&mut self, word: &str) -> bool {
         let mut words = self.rest().split_whitespace();
-        let is_there =
+        let is_present =
             words.next().is_some_and(|it| it.eq_ignore_ascii_case(word)) && words.next().is_some();
-        if is_there {
+        if is_present {
             self.at += word.len();
             self.skip_spaces();
         }
-        is_there
+        is_present
     }
 
     fn term(&mut self, starts_alternative: bool) -> Result<Term, Fault> {
@@ -115,7 +115,7 @@ impl<'a> Reader<'a> {
         {
             return Err(self.fault(begin, "`-` must be followed by the term to exclude"));
         }
-        let test = self.test()?;
+        let test = self.predicate()?;
         Ok(Term {
             starts_alternative,
             is_negated,
@@ -123,9 +123,9 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn test(&mut self) -> Result<Test, Fault> {
+    fn predicate(&mut self) -> Result<Predicate, Fault> {
         if self.rest().starts_with('"') {
-            return self.text().map(Test::Anywhere);
+            return self.text().map(Predicate::Anywhere);
         }
         let begin = self.at;
         let name = self.take_while(|c| !is_end_of_name(c));
@@ -133,8 +133,8 @@ impl<'a> Reader<'a> {
         match name {
             "value" if matches!(after_name, Some('.' | '[')) => {
                 let path = self.path()?;
-                let (comparison, text) = self.compared(begin, "value")?;
-                return Ok(Test::Value(path, comparison, text));
+                let (comparison, text) = self.comparison_and_operand(begin, "value")?;
+                return Ok(Predicate::Value(path, comparison, text));
             }
             "header" if after_name == Some('.') => {
                 self.skip(".");
@@ -148,8 +148,8 @@ impl<'a> Reader<'a> {
                 if name.is_empty() {
                     return Err(self.fault(begin, "expected a header name: header.source=web"));
                 }
-                let (comparison, text) = self.compared(begin, "header")?;
-                return Ok(Test::Header(name, comparison, text));
+                let (comparison, text) = self.comparison_and_operand(begin, "header")?;
+                return Ok(Predicate::Header(name, comparison, text));
             }
             _ => {}
         }
@@ -158,48 +158,53 @@ impl<'a> Reader<'a> {
         {
             return self.word(begin);
         }
-        let (comparison, text) = self.compared(begin, name)?;
-        let whole = |text: &str| text.parse::<u64>().ok();
+        let (comparison, text) = self.comparison_and_operand(begin, name)?;
+        let parse_integer = |text: &str| text.parse::<u64>().ok();
         match name {
-            "key" => Ok(Test::Key(comparison, text)),
-            "value" => Ok(Test::Value(Vec::new(), comparison, text)),
+            "key" => Ok(Predicate::Key(comparison, text)),
+            "value" => Ok(Predicate::Value(Vec::new(), comparison, text)),
             _ if comparison == Comparison::Contains => Err(self.fault(
                 begin,
                 format!("{name} is a number and does not support `~`"),
             )),
-            "partition" => match whole(&text) {
-                Some(number) => Ok(Test::Partition(comparison, number)),
+            "partition" => match parse_integer(&text) {
+                Some(number) => Ok(Predicate::Partition(comparison, number)),
                 None => Err(self.fault(begin, "a partition is a number: partition:3")),
             },
-            "offset" => match whole(&text) {
-                Some(number) => Ok(Test::Offset(comparison, number)),
+            "offset" => match parse_integer(&text) {
+                Some(number) => Ok(Predicate::Offset(comparison, number)),
                 None => Err(self.fault(begin, "an offset is a number: offset>5")),
             },
             _ => match size(&text) {
-                Some(size) => Ok(Test::Size(comparison, size)),
+                Some(size) => Ok(Predicate::Size(comparison, size)),
                 None => Err(self.fault(begin, "a size is a number of bytes: size>1MB")),
             },
         }
     }
 
     /// Parses a bare word: `null` or literal text.
-    fn word(&mut self, begin: usize) -> Result<Test, Fault> {
+    fn word(&mut self, begin: usize) -> Result<Predicate, Fault> {
         self.at = begin;
         let word = self.take_while(|c| !c.is_whitespace());
         match word {
-            "null" => Ok(Test::Null),
-            word => Ok(Test::Anywhere(word.to_owned())),
+            "null" => Ok(Predicate::Null),
+            word => Ok(Predicate::Anywhere(word.to_owned())),
         }
     }
 
     fn comparison(&self) -> Option<(&'static str, Comparison)> {
-        let mut known = COMPARISONS.into_iter();
-        known.find(|(sign, _)| self.rest().starts_with(sign))
+        let mut operators = COMPARISONS.into_iter();
+        operators.find(|(sign, _)| self.rest().starts_with(sign))
     }
 
-    fn compared(&mut self, begin: usize, what: &str) -> Result<(Comparison, String), Fault> {
+    fn comparison_and_operand(
+        &mut self,
+        begin: usize,
+        subject: &str,
+    ) -> Result<(Comparison, String), Fault> {
         let Some((sign, comparison)) = self.comparison() else {
-            let message = format!("expected an operator after {what}: one of : = != < > <= >= ~");
+            let message =
+                format!("expected an operator after {subject}: one of : = != < > <= >= ~");
             return Err(self.fault(self.at, message));
         };
         self.skip(sign);
@@ -209,7 +214,7 @@ impl<'a> Reader<'a> {
         match self.take_while(|c| !c.is_whitespace()) {
             "" => Err(self.fault(
                 begin,
-                format!("expected a value to compare the {what} with"),
+                format!("expected a value to compare the {subject} with"),
             )),
             text => Ok((comparison, text.to_owned())),
         }

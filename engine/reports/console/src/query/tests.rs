@@ -6,7 +6,7 @@ use millrace_model::{Compression, Decompressor, Timestamp};
 use super::*;
 
 /// Returns whether a query matches a record of partition 3.
-fn finds(query: &str, key: Option<&str>, value: Option<&str>) -> bool {
+fn matches_record(query: &str, key: Option<&str>, value: Option<&str>) -> bool {
     let mut builder = BatchBuilder::new();
     let header = |key: &'static str, value: Option<&'static [u8]>| Header {
         key: key.as_bytes(),
@@ -28,9 +28,9 @@ fn finds(query: &str, key: Option<&str>, value: Option<&str>) -> bool {
     let mut scratch = Decompressor::new();
     let record = batch.records(&mut scratch, 1 << 20).unwrap().next();
     let query = Query::parse(query).unwrap();
-    let found = query.matches(3, &record.unwrap().unwrap());
-    assert!(!found || query.may_match(batch.bytes()) && query.may_match_in(3));
-    found
+    let is_match = query.matches(3, &record.unwrap().unwrap());
+    assert!(!is_match || query.may_match(batch.bytes()) && query.may_match_in(3));
+    is_match
 }
 
 #[test]
@@ -75,13 +75,13 @@ fn each_term_finds_its_matches() {
         ("note", true),
     ] {
         assert_eq!(
-            finds(query, Some("user-17"), Some(order)),
+            matches_record(query, Some("user-17"), Some(order)),
             expected,
             "{query}"
         );
     }
-    assert!(finds("null", None, None));
-    assert!(finds("key!=a", None, None) && !finds("key:a", None, None));
+    assert!(matches_record("null", None, None));
+    assert!(matches_record("key!=a", None, None) && !matches_record("key:a", None, None));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn or_separates_alternatives() {
         ("partition:0 key:a or partition:3 and offset<1", true),
         ("key:a offset>0 or key:x", false),
     ] {
-        assert_eq!(finds(query, Some("a"), None), expected, "{query}");
+        assert_eq!(matches_record(query, Some("a"), None), expected, "{query}");
         assert!(Query::parse(query).unwrap().has_newer_syntax());
     }
     assert!(

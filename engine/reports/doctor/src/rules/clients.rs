@@ -58,11 +58,11 @@ pub(super) fn rejections(broker: &Interval) -> Option<String> {
         .errors
         .iter()
         .map(|(reason, count)| (reason.as_str(), *count));
-    let all = errors.chain([(
+    let counts = errors.chain([(
         "batches sent again after a timeout or a lost connection",
         broker.total.duplicates,
     )]);
-    any_of(all.map(|(reason, count)| (count >= MIN_EVENTS).then(|| format!("{count} {reason}"))))
+    any_of(counts.map(|(reason, count)| (count >= MIN_EVENTS).then(|| format!("{count} {reason}"))))
 }
 
 pub(super) fn churn(broker: &Interval) -> Option<String> {

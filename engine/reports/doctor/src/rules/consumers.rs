@@ -25,7 +25,7 @@ const LONG_TRANSACTION_MS: i64 = 5_000;
 const REBALANCES: u64 = 3;
 
 /// The number of groups that are named for a broker.
-const NAMED: usize = 3;
+const MAX_LISTED_GROUPS: usize = 3;
 
 /// The partitions and active groups of the whole cluster.
 pub(super) struct Consumers<'a> {
@@ -34,7 +34,7 @@ pub(super) struct Consumers<'a> {
 }
 
 impl<'a> Consumers<'a> {
-    pub(super) fn of(cluster: &'a [Interval]) -> Self {
+    pub(super) fn new(cluster: &'a [Interval]) -> Self {
         Self {
             partitions: cluster.iter().flat_map(|it| &it.partitions).collect(),
             active: cluster.iter().flat_map(|it| &it.active_groups).collect(),
@@ -45,11 +45,11 @@ impl<'a> Consumers<'a> {
         let groups = broker
             .commits
             .iter()
-            .filter_map(|(group, commits)| self.of_group(broker, group, commits));
-        any_of(groups.take(NAMED).map(Some)).or_else(|| slow_reads(broker))
+            .filter_map(|(group, commits)| self.group_evidence(broker, group, commits));
+        any_of(groups.take(MAX_LISTED_GROUPS).map(Some)).or_else(|| slow_reads(broker))
     }
 
-    fn of_group(
+    fn group_evidence(
         &self,
         broker: &Interval,
         group: &String,

@@ -98,7 +98,7 @@ pub(super) fn stolen(broker: &Interval) -> Option<String> {
 }
 
 /// Returns whether a shard may notice completed I/O late.
-pub(super) fn is_short(broker: &Interval) -> bool {
+pub(super) fn is_cpu_constrained(broker: &Interval) -> bool {
     is_interrupted(broker)
         || stolen(broker).is_some()
         || broker.shards.iter().any(|it| it.busy >= SATURATED)

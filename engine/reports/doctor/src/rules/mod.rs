@@ -27,12 +27,14 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
     };
     let median_busy = cpu::median_busy(cluster);
     let saturation = |cause| find(cause, &|it| cpu::saturation(it, median_busy, cause));
-    let followers = network::Followers::of(cluster);
-    let consumers = consumers::Consumers::of(cluster);
-    let usual = |it: &Interval| storage::Peers::of(cluster, it);
+    let followers = network::Followers::new(cluster);
+    let consumers = consumers::Consumers::new(cluster);
+    let baseline = |it: &Interval| storage::Peers::of(cluster, it);
     // Each of these delays the replication of the other brokers.
     let has_slow_replica = cluster.iter().any(|it| {
-        cpu::is_short(it) || followers.slow(it).is_some() || storage::is_slow(it, &usual(it))
+        cpu::is_cpu_constrained(it)
+            || followers.slow(it).is_some()
+            || storage::is_slow(it, &baseline(it))
     });
     let findings = [
         finding(Cause::UnavailableBroker, followers.unavailable(cluster)),
@@ -45,10 +47,10 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
         find(Cause::FailingStore, &tiering::failing_store),
         find(Cause::StalledUploads, &tiering::stalled_uploads),
         find(Cause::ExhaustedIops, &|it| {
-            storage::exhausted_iops(it, &usual(it))
+            storage::exhausted_iops(it, &baseline(it))
         }),
         find(Cause::SlowDevice, &|it| {
-            storage::slow_device(it, &usual(it))
+            storage::slow_device(it, &baseline(it))
         }),
         find(Cause::SlowFollower, &|it| followers.slow(it)),
         find(Cause::SlowReplication, &|it| {
@@ -61,7 +63,7 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
         find(Cause::RequestStorm, &clients::storm),
         find(Cause::BackgroundWork, &|it| {
             storage::background_work(it)
-                .filter(|_| has_slow_replica || stages::unexplained(it).is_some())
+                .filter(|_| has_slow_replica || stages::unexplained_latency(it).is_some())
         }),
         find(Cause::TinyBatches, &clients::tiny_batches),
         saturation(Cause::HotPartition),
@@ -88,7 +90,10 @@ pub(crate) fn apply(cluster: &[Interval]) -> Vec<Finding> {
         )
     };
     if !findings.iter().any(explains_writes) {
-        findings.extend(find(Cause::UnexplainedLatency, &stages::unexplained));
+        findings.extend(find(
+            Cause::UnexplainedLatency,
+            &stages::unexplained_latency,
+        ));
     }
     findings
 }
@@ -103,10 +108,10 @@ fn finding(cause: Cause, evidence: Vec<Evidence>) -> Option<Finding> {
 }
 
 /// Divides two counters. The result is zero if the divisor is.
-fn ratio(part: u64, whole: u64) -> f64 {
-    match whole {
+fn ratio(part: u64, total: u64) -> f64 {
+    match total {
         0 => 0.0,
-        _ => part as f64 / whole as f64,
+        _ => part as f64 / total as f64,
     }
 }
 
@@ -127,5 +132,5 @@ fn any_of(evidence: impl IntoIterator<Item = Option<String>>) -> Option<String> 
     evidence
         .into_iter()
         .flatten()
-        .reduce(|all, next| format!("{all}; {next}"))
+        .reduce(|joined, next| format!("{joined}; {next}"))
 }

@@ -40,7 +40,7 @@ pub(super) fn slow_client(broker: &Interval) -> Option<String> {
         None => it.peer.clone(),
     };
     // QUIC measures round trips in the process, so they include waits for the CPU.
-    let is_short = cpu::is_short(broker);
+    let is_short = cpu::is_cpu_constrained(broker);
     let distant = clients()
         .find(|it| it.round_trip_us >= LONG_ROUND_TRIP_US && (it.protocol == "kafka" || !is_short));
     let blocked = clients().find(|it| it.unsent_bytes >= BLOCKED_BYTES);
@@ -67,8 +67,8 @@ pub(super) fn slow_client(broker: &Interval) -> Option<String> {
 
 pub(super) fn packet_loss(broker: &Interval) -> Option<String> {
     let (total, host) = (&broker.total, &broker.host);
-    let loss = |lost, all, what| {
-        (lost >= MIN_EVENTS && ratio(lost, all) >= LOSS).then(|| format!("{lost} of {all} {what}"))
+    let loss = |lost, all, label| {
+        (lost >= MIN_EVENTS && ratio(lost, all) >= LOSS).then(|| format!("{lost} of {all} {label}"))
     };
     let datagrams = host.udp_received.saturating_add(host.udp_dropped);
     any_of([
@@ -100,17 +100,17 @@ pub(super) struct Followers {
 }
 
 impl Followers {
-    pub(super) fn of(cluster: &[Interval]) -> Self {
-        let mut all = Self::default();
+    pub(super) fn new(cluster: &[Interval]) -> Self {
+        let mut merged = Self::default();
         for leader in cluster {
             for (follower, waits) in &leader.follower_waits {
-                all.waits.entry(*follower).or_default().merge(*waits);
+                merged.waits.entry(*follower).or_default().merge(*waits);
             }
             for (follower, replicas) in &leader.out_of_sync {
-                *all.out_of_sync.entry(*follower).or_default() += replicas;
+                *merged.out_of_sync.entry(*follower).or_default() += replicas;
             }
         }
-        all.waits.retain(|_, waits| waits.batches >= MIN_EVENTS);
+        merged.waits.retain(|_, waits| waits.batches >= MIN_EVENTS);
         // A paused leader finds all followers slow, and the wait for a paused follower that is fenced
         // is charged to the one that remains.
         let paused: Vec<u32> = cluster
@@ -118,26 +118,28 @@ impl Followers {
             .filter(|it| cpu::pauses(it).is_some())
             .map(|it| it.broker)
             .collect();
-        all.waits
+        merged
+            .waits
             .retain(|id, _| paused.is_empty() || paused.contains(id));
-        all
+        merged
     }
 
     /// Returns the brokers whose partitions have no leader, or that are silent and out of sync.
     pub(super) fn unavailable(&self, cluster: &[Interval]) -> Vec<Evidence> {
-        let mut all = BTreeMap::new();
+        let mut brokers = BTreeMap::new();
         for (&broker, &count) in &self.out_of_sync {
             if count > 0 && cluster.iter().all(|it| it.broker != broker) {
-                all.insert(
+                brokers.insert(
                     broker,
                     format!("it was not observed, and {count} of its replicas stayed out of sync"),
                 );
             }
         }
         for (&broker, count) in cluster.iter().flat_map(|it| &it.leaderless) {
-            all.insert(broker, format!("{count} of its partitions have no leader"));
+            brokers.insert(broker, format!("{count} of its partitions have no leader"));
         }
-        all.into_iter()
+        brokers
+            .into_iter()
             .map(|(broker, text)| Evidence { broker, text })
             .collect()
     }
@@ -147,14 +149,14 @@ impl Followers {
         let mean = |waits: &FollowerWait| ratio(waits.wait_us, waits.batches);
         let others = self.waits.iter().filter(|(id, _)| **id != follower);
         // A broker with a slow link finds all of its own followers slow, so its reports are left out.
-        let own = |id| broker.follower_waits.get(id).copied().unwrap_or_default();
-        let others = others.map(|(id, waits)| waits.since(own(id)));
-        let usual = median(
+        let waits_of = |id| broker.follower_waits.get(id).copied().unwrap_or_default();
+        let others = others.map(|(id, waits)| waits.since(waits_of(id)));
+        let baseline = median(
             others
                 .filter(|it| it.batches >= MIN_EVENTS)
                 .map(|it| mean(&it)),
         );
-        let limit = SLOW_FOLLOWER_US.max(SLOW_FOLLOWER_FACTOR * usual);
+        let limit = SLOW_FOLLOWER_US.max(SLOW_FOLLOWER_FACTOR * baseline);
         let waits = self.waits.get(&follower).filter(|it| mean(it) >= limit);
         let replicas = self.out_of_sync.get(&follower).filter(|it| **it > 0);
         any_of([

@@ -33,7 +33,7 @@ pub(super) fn slow_processing(broker: &Interval) -> Option<String> {
     evidence.filter(|_| !cpu::is_interrupted(broker))
 }
 
-pub(super) fn unexplained(broker: &Interval) -> Option<String> {
+pub(super) fn unexplained_latency(broker: &Interval) -> Option<String> {
     let latency = ratio(broker.total.ack_us, broker.total.acks);
     if broker.total.acks < MIN_EVENTS || latency < HIGH_LATENCY_US {
         return broker

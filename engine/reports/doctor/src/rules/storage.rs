@@ -59,7 +59,8 @@ impl Peers {
     /// Returns whether the broker's disk is slower than theirs by more than its CPU explains.
     fn are_faster(&self, broker: &Interval, latency: f64) -> bool {
         // A shard notices a completed write about as late as a request in its socket.
-        let is_comparable = cpu_wait(broker) <= 2.0 * self.cpu_wait || !cpu::is_short(broker);
+        let is_comparable =
+            cpu_wait(broker) <= 2.0 * self.cpu_wait || !cpu::is_cpu_constrained(broker);
         let delay = broker
             .mean_us(Stage::Socket)
             .or(is_comparable.then_some(0.0));
@@ -121,7 +122,7 @@ fn slow_writes(broker: &Interval, peers: &Peers) -> Option<String> {
         true => format!(" (other brokers: {})", micros(peers.write_us)),
         false => String::new(),
     };
-    let limit = match cpu::is_short(broker) {
+    let limit = match cpu::is_cpu_constrained(broker) {
         true => SLOW_WRITE_WITHOUT_CPU_US,
         false => SLOW_WRITE_US,
     };

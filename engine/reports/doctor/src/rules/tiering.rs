@@ -6,7 +6,7 @@ use super::MIN_EVENTS;
 use crate::interval::Interval;
 
 pub(super) fn faulty_directory(broker: &Interval) -> Option<String> {
-    joined(broker.storage.directory_problems())
+    join_problems(broker.storage.directory_problems())
 }
 
 pub(super) fn failing_store(broker: &Interval) -> Option<String> {
@@ -17,11 +17,11 @@ pub(super) fn failing_store(broker: &Interval) -> Option<String> {
             remote.requests, remote.errors, remote.throttled
         ));
     }
-    joined(problems)
+    join_problems(problems)
 }
 
 pub(super) fn stalled_uploads(broker: &Interval) -> Option<String> {
-    joined(broker.storage.upload_problems())
+    join_problems(broker.storage.upload_problems())
 }
 
 pub(super) fn remote_readers(broker: &Interval) -> Option<String> {
@@ -36,6 +36,6 @@ pub(super) fn remote_readers(broker: &Interval) -> Option<String> {
     })
 }
 
-fn joined(problems: Vec<String>) -> Option<String> {
+fn join_problems(problems: Vec<String>) -> Option<String> {
     (!problems.is_empty()).then(|| problems.join("; "))
 }

@@ -15,25 +15,28 @@ pub(super) const CONSOLE: &str = "/ui/";
 pub(super) async fn respond(request: &HttpRequest, path: &str) -> Reply {
     let asset = assets::find(path);
     let tag = asset.tag();
-    let known = request.header("if-none-match").unwrap_or_default();
-    let reply = match known.split(',').any(|known| known.trim() == tag) {
+    let client_etags = request.header("if-none-match").unwrap_or_default();
+    let reply = match client_etags
+        .split(',')
+        .any(|client_etags| client_etags.trim() == tag)
+    {
         true => Reply::new(StatusCode::NOT_MODIFIED, asset.content_type, ""),
-        false => whole(request, asset).await,
+        false => full_response(request, asset).await,
     };
-    guarded(reply)
+    with_security_headers(reply)
         .with("etag", tag)
         .with("cache-control", "no-cache")
         .with("vary", "accept-encoding")
 }
 
-async fn whole(request: &HttpRequest, asset: Asset) -> Reply {
+async fn full_response(request: &HttpRequest, asset: Asset) -> Reply {
     let encodings = request.header("accept-encoding").unwrap_or_default();
-    let takes_gzip = encodings.split(',').any(|encoding| {
+    let accepts_gzip = encodings.split(',').any(|encoding| {
         let (name, weight) = encoding.split_once(';').unwrap_or((encoding, ""));
         name.trim() == "gzip" && !matches!(weight.trim(), "q=0" | "q=0.0")
     });
     let content_type = asset.content_type;
-    if !takes_gzip || !asset.is_compressible() {
+    if !accepts_gzip || !asset.is_compressible() {
         return Reply::new(StatusCode::OK, content_type, bytes(asset.bytes));
     }
     // Compression takes a few milliseconds, once per file.
@@ -49,7 +52,7 @@ fn bytes(bytes: Cow<'static, [u8]>) -> Bytes {
 }
 
 /// Adds the security headers: content security policy, `nosniff` and referrer policy.
-pub(super) fn guarded(reply: Reply) -> Reply {
+pub(super) fn with_security_headers(reply: Reply) -> Reply {
     reply
         .with("content-security-policy", POLICY)
         .with("x-content-type-options", "nosniff")

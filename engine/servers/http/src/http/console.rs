@@ -22,7 +22,7 @@ use millrace_runtime::collections::HashMap;
 use millrace_shard::budget::{BudgetError, MemoryBudget, Permit};
 use millrace_shard::shard::Shard;
 
-use super::api::{ConnectWorker, SeenGroups};
+use super::api::{ConnectWorker, GroupCache};
 use super::samples::Samples;
 use super::sessions::Sessions;
 
@@ -44,10 +44,10 @@ const WINDOW: Duration = Duration::from_secs(4);
 const READERS: usize = 4;
 
 /// Maximum number of concurrent `search` and `follow` streams.
-const WATCHERS: usize = 16;
+const MAX_STREAMS: usize = 16;
 
 /// Maximum number of requests queued for each of these two limits. Further requests are rejected.
-const WAITING: usize = 32;
+const MAX_QUEUED: usize = 32;
 
 /// The console's sessions, caches and concurrency limits.
 pub(super) struct Console {
@@ -61,11 +61,11 @@ pub(super) struct Console {
     /// Recent samples of the latencies and per-shard counters of all brokers.
     pub(super) documents: Samples<BTreeMap<BrokerId, Document>>,
     /// The same samples for requests that select a single broker.
-    pub(super) one_document: Samples<BTreeMap<BrokerId, Document>>,
-    pub(super) groups: SeenGroups,
+    pub(super) broker_documents: Samples<BTreeMap<BrokerId, Document>>,
+    pub(super) groups: GroupCache,
     pub(super) connect: ConnectWorker,
     readers: MemoryBudget,
-    watchers: MemoryBudget,
+    streams: MemoryBudget,
     summary: RefCell<Option<(Index, Rc<ClusterSummary>)>>,
     order: RefCell<Option<(Instant, Rc<TopicRates>)>>,
     recent_brokers: RefCell<Option<(Instant, Rc<Brokers>)>>,
@@ -99,11 +99,11 @@ impl Console {
             brokers: Samples::default(),
             topics: Samples::default(),
             documents: Samples::default(),
-            one_document: Samples::default(),
-            groups: SeenGroups::default(),
+            broker_documents: Samples::default(),
+            groups: GroupCache::default(),
             connect: ConnectWorker::default(),
-            readers: MemoryBudget::new(READERS, WAITING),
-            watchers: MemoryBudget::new(WATCHERS, WAITING),
+            readers: MemoryBudget::new(READERS, MAX_QUEUED),
+            streams: MemoryBudget::new(MAX_STREAMS, MAX_QUEUED),
             summary: RefCell::default(),
             order: RefCell::default(),
             recent_brokers: RefCell::default(),
@@ -112,12 +112,12 @@ impl Console {
     }
 
     /// Runs a future and adds the time spent polling it to the console's cost.
-    pub(super) async fn counting<T>(&self, response: impl Future<Output = T>) -> T {
+    pub(super) async fn track_cost<T>(&self, response: impl Future<Output = T>) -> T {
         let mut response = pin!(response);
         poll_fn(|cx| {
             let started_at = millrace_runtime::now();
             let polled = response.as_mut().poll(cx);
-            self.spent(millrace_runtime::elapsed(started_at));
+            self.add_cost(millrace_runtime::elapsed(started_at));
             match polled {
                 Poll::Ready(response) => Poll::Ready(response),
                 Poll::Pending => Poll::Pending,
@@ -128,16 +128,16 @@ impl Console {
 
     /// Acquires a permit to read records.
     pub(super) async fn turn(&self) -> Result<Permit, Rejection> {
-        self.readers.acquire(1).await.map_err(crowded)
+        self.readers.acquire(1).await.map_err(overloaded)
     }
 
     /// Acquires a permit for a long-running `search` or `follow` stream.
-    pub(super) async fn long_turn(&self) -> Result<Permit, Rejection> {
-        self.watchers.acquire(1).await.map_err(crowded)
+    pub(super) async fn stream_permit(&self) -> Result<Permit, Rejection> {
+        self.streams.acquire(1).await.map_err(overloaded)
     }
 
     /// Adds `time` to the console's cost.
-    pub(super) fn spent(&self, time: Duration) {
+    pub(super) fn add_cost(&self, time: Duration) {
         self.cost.set(self.cost.get() + time);
     }
 
@@ -148,10 +148,10 @@ impl Console {
     /// Returns the cluster summary, which is recomputed when the metadata has changed.
     pub(super) async fn cluster_summary(&self) -> Rc<ClusterSummary> {
         let cluster = self.shard.metadata().cluster().clone();
-        if let Some((applied, known)) = &*self.summary.borrow()
+        if let Some((applied, cached)) = &*self.summary.borrow()
             && *applied == cluster.applied()
         {
-            return Rc::clone(known);
+            return Rc::clone(cached);
         }
         let summary = Rc::new(observe::cluster_summary(&self.shard, &cluster).await);
         self.summary
@@ -162,18 +162,18 @@ impl Console {
     /// Returns the status reports of all brokers. They are cached briefly, so that open pages share
     /// them.
     pub(super) async fn all_brokers(&self, caller: &Caller<'_>) -> Result<Rc<Brokers>, Rejection> {
-        if let Some((since, known)) = &*self.recent_brokers.borrow()
+        if let Some((since, cached)) = &*self.recent_brokers.borrow()
             && millrace_runtime::elapsed(*since) < BROKERS_AGE
         {
-            return Ok(Rc::clone(known));
+            return Ok(Rc::clone(cached));
         }
-        let (cluster_queries, here) = (&self.cluster_queries, self.shard.broker());
-        let others = cluster_queries.others();
+        let (cluster_queries, local_id) = (&self.cluster_queries, self.shard.broker());
+        let others = cluster_queries.other_brokers();
         let (responses, failed_brokers) = cluster_queries
             .call_all(caller, others, &ClusterQuery::Broker)
             .await;
-        let own = (here, cluster_queries.own().await?);
-        let all: Rc<HashMap<_, _>> = Rc::new(responses.into_iter().chain([own]).collect());
+        let local = (local_id, cluster_queries.own().await?);
+        let all: Rc<HashMap<_, _>> = Rc::new(responses.into_iter().chain([local]).collect());
         let now = millrace_runtime::now();
         let brokers = Rc::new(Brokers {
             earlier: self.brokers.compare(now, WINDOW, Rc::clone(&all)),
@@ -193,20 +193,20 @@ impl Console {
         as_order: bool,
     ) -> Result<Rc<TopicRates>, Rejection> {
         // The first sample has no rates, so its order is not worth keeping stable.
-        let max = |known: &TopicRates| {
-            let has_rates = known.of.values().any(|(_, rates)| rates.is_some());
+        let max = |cached: &TopicRates| {
+            let has_rates = cached.of.values().any(|(_, rates)| rates.is_some());
             match as_order && has_rates {
                 true => ORDER_AGE,
                 false => RATES_AGE,
             }
         };
-        if let Some((since, known)) = &*self.order.borrow()
-            && millrace_runtime::elapsed(*since) < max(known)
+        if let Some((since, cached)) = &*self.order.borrow()
+            && millrace_runtime::elapsed(*since) < max(cached)
         {
-            return Ok(Rc::clone(known));
+            return Ok(Rc::clone(cached));
         }
         let cluster_queries = &self.cluster_queries;
-        let others = cluster_queries.others();
+        let others = cluster_queries.other_brokers();
         let (responses, failed_brokers) = cluster_queries
             .call_all(caller, others, &ClusterQuery::Topics)
             .await;
@@ -233,15 +233,18 @@ impl Console {
             });
             (*topic, (*sum, rates))
         });
-        let mut of = HashMap::with_capacity_and_hasher(sums.len(), Default::default());
-        pace.for_each(rates, |rate| of.extend([rate])).await;
-        let rates = Rc::new(TopicRates { of, failed_brokers });
+        let mut by_topic = HashMap::with_capacity_and_hasher(sums.len(), Default::default());
+        pace.for_each(rates, |rate| by_topic.extend([rate])).await;
+        let rates = Rc::new(TopicRates {
+            of: by_topic,
+            failed_brokers,
+        });
         self.order.replace(Some((now, Rc::clone(&rates))));
         Ok(rates)
     }
 }
 
-fn crowded(_: BudgetError) -> Rejection {
+fn overloaded(_: BudgetError) -> Rejection {
     let message = "too many concurrent record reads in the console; try again";
     Rejection::new(ErrorCode::ThrottlingQuotaExceeded, message)
 }

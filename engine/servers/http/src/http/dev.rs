@@ -7,7 +7,7 @@ use millrace_model::ErrorCode;
 use millrace_net::http::{HttpRequest, Method, Reply};
 use millrace_shard::clock;
 use millrace_shard::faults::{self, Fault, FaultTarget};
-use millrace_shard::shard::Switchboard;
+use millrace_shard::shard::ShardRegistry;
 use serde::{Deserialize, Serialize};
 
 /// The path prefix of these endpoints.
@@ -50,7 +50,7 @@ enum Endpoint {
     Clock,
     AdvanceClock,
     Faults,
-    PlantFault,
+    InjectFault,
 }
 
 /// The method, path and handler of each route.
@@ -58,7 +58,7 @@ const ROUTES: [(&str, &str, Endpoint); 4] = [
     ("GET", "/dev/clock", Endpoint::Clock),
     ("POST", "/dev/clock", Endpoint::AdvanceClock),
     ("GET", "/dev/fault", Endpoint::Faults),
-    ("POST", "/dev/fault", Endpoint::PlantFault),
+    ("POST", "/dev/fault", Endpoint::InjectFault),
 ];
 
 /// Returns the method and path of each route.
@@ -68,19 +68,20 @@ pub(super) fn routes() -> impl Iterator<Item = String> {
 }
 
 /// Handles a request under [`ROOT`].
-pub(super) async fn respond(switchboard: &Switchboard, request: &HttpRequest) -> Reply {
+pub(super) async fn respond(switchboard: &ShardRegistry, request: &HttpRequest) -> Reply {
     let method = if request.method == Method::POST {
         "POST"
     } else {
         "GET"
     };
     let mut routes = ROUTES.into_iter();
-    let route = routes.find(|(known, path, _)| *known == method && *path == request.path);
+    let route =
+        routes.find(|(route_method, path, _)| *route_method == method && *path == request.path);
     match route.map(|(.., endpoint)| endpoint) {
         Some(Endpoint::Clock) => clock(),
         Some(Endpoint::AdvanceClock) => advance(switchboard, &request.body).await,
-        Some(Endpoint::Faults) => json(StatusCode::OK, &faults::left()),
-        Some(Endpoint::PlantFault) => plant(&request.body),
+        Some(Endpoint::Faults) => json(StatusCode::OK, &faults::active()),
+        Some(Endpoint::InjectFault) => inject_fault(&request.body),
         None => rejected(
             StatusCode::NOT_FOUND,
             "the available paths are /dev/clock and /dev/fault",
@@ -88,7 +89,7 @@ pub(super) async fn respond(switchboard: &Switchboard, request: &HttpRequest) ->
     }
 }
 
-async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
+async fn advance(switchboard: &ShardRegistry, body: &[u8]) -> Reply {
     let advance: ClockAdvance = match serde_json::from_slice(body) {
         Ok(advance) => advance,
         Err(error) => {
@@ -99,7 +100,7 @@ async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
         }
     };
     match switchboard
-        .turn_clock(Duration::from_millis(advance.advance_ms))
+        .advance_clock(Duration::from_millis(advance.advance_ms))
         .await
     {
         true => clock(),
@@ -110,14 +111,14 @@ async fn advance(switchboard: &Switchboard, body: &[u8]) -> Reply {
     }
 }
 
-fn plant(body: &[u8]) -> Reply {
-    const FORM: &str = r#"expected {"request": "produce" or "fetch", "topic": "orders", "error": "NOT_LEADER_OR_FOLLOWER", "count": 3}"#;
+fn inject_fault(body: &[u8]) -> Reply {
+    const USAGE: &str = r#"expected {"request": "produce" or "fetch", "topic": "orders", "error": "NOT_LEADER_OR_FOLLOWER", "count": 3}"#;
     let requested: FaultRequest = match serde_json::from_slice(body) {
         Ok(requested) => requested,
-        Err(error) => return rejected(StatusCode::BAD_REQUEST, &format!("{error}; {FORM}")),
+        Err(error) => return rejected(StatusCode::BAD_REQUEST, &format!("{error}; {USAGE}")),
     };
-    let Some(error) = error_named(&requested.error) else {
-        let message = format!("`{}` is not a Kafka error code; {FORM}", requested.error);
+    let Some(error) = error_by_name(&requested.error) else {
+        let message = format!("`{}` is not a Kafka error code; {USAGE}", requested.error);
         return rejected(StatusCode::BAD_REQUEST, &message);
     };
     let fault = Fault {
@@ -127,7 +128,7 @@ fn plant(body: &[u8]) -> Reply {
         count: requested.count,
     };
     match faults::plant(fault) {
-        true => json(StatusCode::OK, &faults::left()),
+        true => json(StatusCode::OK, &faults::active()),
         false => rejected(
             StatusCode::TOO_MANY_REQUESTS,
             "too many faults; \"count\": 0 removes one",
@@ -136,14 +137,14 @@ fn plant(body: &[u8]) -> Reply {
 }
 
 /// Returns the error code with this name, excluding `NONE`.
-fn error_named(name: &str) -> Option<ErrorCode> {
+fn error_by_name(name: &str) -> Option<ErrorCode> {
     let mut codes = (-1..=i16::from(u8::MAX)).map(ErrorCode::from_i16);
     codes.find(|code| code.name() == name && *code != ErrorCode::None)
 }
 
 fn clock() -> Reply {
     let clock = Clock {
-        ahead_ms: clock::ahead().as_millis(),
+        ahead_ms: clock::offset().as_millis(),
         now_ms: clock::timestamp().0,
     };
     json(StatusCode::OK, &clock)

@@ -21,7 +21,7 @@ use millrace_shard::shard::Shard;
 
 use super::api::Problem;
 use super::console::Console;
-use super::sessions::{self, Credential, KnownPasswords};
+use super::sessions::{self, Credential, PasswordSnapshot};
 
 /// The challenge after a rejected token.
 const INVALID_TOKEN: &str = "Bearer realm=\"Millrace\", error=\"invalid_token\"";
@@ -51,7 +51,7 @@ enum Authorization {
 
 impl Login {
     /// Authenticates a request. Returns `None` if it has no credentials.
-    pub(super) async fn of(
+    pub(super) async fn authenticate(
         console: &Console,
         request: &HttpRequest,
         address: IpAddr,
@@ -89,7 +89,7 @@ impl Login {
         let shard = &console.shard;
         check_failures(console, address)?;
         // Read first, so that a change during the check ends the login.
-        let passwords = KnownPasswords::of(shard, name);
+        let passwords = PasswordSnapshot::of(shard, name);
         let outcome = shard
             .service::<Logins>()
             .log_in(shard, name, password)
@@ -140,7 +140,7 @@ impl Login {
                 let attempt = attempt(None, address, MECHANISM);
                 shard.audit().login_rejected(attempt, &failure);
                 sleep(REJECTION_DELAY).await;
-                Err(unauthenticated("invalid token").challenging(INVALID_TOKEN))
+                Err(unauthenticated("invalid token").with_challenge(INVALID_TOKEN))
             }
             Err(NoLogin::Unverified(_)) => Err(unavailable("the token cannot be checked now")),
         }
@@ -225,13 +225,13 @@ impl Authorization {
 }
 
 fn check_failures(console: &Console, address: IpAddr) -> Result<(), Problem> {
-    if !console.sessions.has_to_wait(address) {
+    if !console.sessions.is_blocked(address) {
         return Ok(());
     }
     let message = "too many wrong passwords came from this address";
     let code = ErrorCode::SaslAuthenticationFailed;
     let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, code, message);
-    Err(problem.hinting("try again in a minute"))
+    Err(problem.with_hint("try again in a minute"))
 }
 
 fn attempt<'a>(user: Option<&'a str>, address: IpAddr, mechanism: &'static str) -> Attempt<'a> {
@@ -282,7 +282,7 @@ mod tests {
             parse("BEARER  a.b.c "),
             Some(Authorization::Bearer(secret("a.b.c")))
         );
-        for wrong in [
+        for invalid in [
             "",
             " ",
             "Basic",
@@ -291,7 +291,7 @@ mod tests {
             "Basic !",
             "Digest YWxpY2U6YTpi",
         ] {
-            assert_eq!(parse(wrong), None, "{wrong}");
+            assert_eq!(parse(invalid), None, "{invalid}");
         }
     }
 

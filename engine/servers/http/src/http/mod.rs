@@ -36,7 +36,7 @@ use millrace_model::ErrorCode;
 use millrace_net::http::{self, HttpLimits, HttpRequest, Reply};
 use millrace_net::tls::ClientAuth;
 use millrace_operations::operations::is_secured;
-use millrace_shard::shard::{Shard, Switchboard};
+use millrace_shard::shard::{Shard, ShardRegistry};
 
 use api::Problem;
 use assets::CONSOLE;
@@ -50,14 +50,14 @@ pub fn routes() -> Vec<String> {
 }
 
 /// Serves HTTP until the shard stops. `dev` enables the endpoints of `millrace dev`.
-pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboard>>) {
+pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<ShardRegistry>>) {
     if let Ok(address) = listener.local_addr() {
-        shard.serves_http(address);
+        shard.set_http_address(address);
     }
     let console = Console::new(shard);
     let limits = HttpLimits {
         // Mutating requests are accepted only under these paths.
-        changing: match dev {
+        mutable_paths: match dev {
             Some(_) => &[api::ROOT, dev::ROOT],
             None => &[api::ROOT],
         },
@@ -76,7 +76,7 @@ pub fn serve(shard: &Rc<Shard>, listener: TcpListener, dev: Option<Arc<Switchboa
     });
 }
 
-async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, request: HttpRequest) -> Reply {
+async fn reply(console: &Rc<Console>, dev: Option<&ShardRegistry>, request: HttpRequest) -> Reply {
     let shard = &console.shard;
     let is_api = request.path.starts_with(api::ROOT);
     match check_port(shard, &request) {
@@ -86,7 +86,7 @@ async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, request: HttpRe
     }
     if is_api {
         return console
-            .counting(api::handle_request(console, request))
+            .track_cost(api::handle_request(console, request))
             .await;
     }
     if let Some(path) = request.path.strip_prefix(CONSOLE) {
@@ -98,9 +98,9 @@ async fn reply(console: &Rc<Console>, dev: Option<&Switchboard>, request: HttpRe
     let Some(dev) = dev.filter(|_| request.path.starts_with(dev::ROOT)) else {
         return pages::respond(console, &request).await;
     };
-    let guarded =
+    let guard_result =
         api::check_host(shard, &request).and_then(|()| api::check_origin(shard, &request));
-    if let Err(problem) = guarded {
+    if let Err(problem) = guard_result {
         return problem.as_text();
     }
     match visitors::admit(console, &request).await {
@@ -116,7 +116,7 @@ fn check_port(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
     }
     if lacks_tls(shard, request) {
         let message = "this port requires HTTPS, except for /healthz and /readyz";
-        return Err(Problem::query(message).hinting("use an https:// URL"));
+        return Err(Problem::query(message).with_hint("use an https:// URL"));
     }
     // The handshake neither rejects a broker's certificate nor applies a changed setting.
     let client_auth = shard.config().https().map(|https| https.client_auth);
@@ -130,7 +130,7 @@ fn check_port(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
             StatusCode::SERVICE_UNAVAILABLE,
             ErrorCode::BrokerNotAvailable,
         );
-        return Err(Problem::new(status, code, message).hinting("see /readyz"));
+        return Err(Problem::new(status, code, message).with_hint("see /readyz"));
     }
     Ok(())
 }

@@ -109,7 +109,7 @@ pub(super) fn is_probe(path: &str) -> bool {
 }
 
 fn handler(path: &str) -> Option<Handler> {
-    let page = PAGES.iter().find(|(known, ..)| *known == path);
+    let page = PAGES.iter().find(|(page_path, ..)| *page_path == path);
     page.map(|(_, handler, _)| *handler)
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn respond(console: &Console, request: &HttpRequest) -> Reply {
         Some(Handler::Readiness) => readiness(console, request).await,
         Some(Handler::Metrics) => metrics(shard, request).await,
         Some(Handler::Observed) => {
-            observed(
+            diagnostic_page(
                 console,
                 visitor.as_ref(),
                 &format!("{path}?{}", request.query),
@@ -156,7 +156,7 @@ async fn metrics(shard: &Rc<Shard>, request: &HttpRequest) -> Reply {
 /// `/troubles`.
 async fn readiness(console: &Console, request: &HttpRequest) -> Reply {
     let shard = &console.shard;
-    let has_parameter = |what: &str| request.query.split('&').any(|word| word == what);
+    let has_parameter = |name: &str| request.query.split('&').any(|parameter| parameter == name);
     let mut readiness = observe::readiness(shard, has_parameter("verbose")).await;
     if readiness.not_ready.is_none() && has_parameter("in-sync") {
         readiness.not_ready = observe::not_in_sync(shard).await;
@@ -208,15 +208,17 @@ fn to_console() -> Reply {
 /// Lists the pages for programs.
 fn index(shard: &Shard) -> Reply {
     let (broker, version) = (shard.broker(), env!("CARGO_PKG_VERSION"));
-    let widest = paths().map(str::len).max().unwrap_or(0);
-    let pages = PAGES.iter().filter(|(.., what)| !what.is_empty());
-    let pages = pages.map(|(path, _, what)| format!("{path:widest$}  {what}\n"));
+    let width = paths().map(str::len).max().unwrap_or(0);
+    let pages = PAGES
+        .iter()
+        .filter(|(.., description)| !description.is_empty());
+    let pages = pages.map(|(path, _, description)| format!("{path:width$}  {description}\n"));
     let pages = pages.collect::<String>();
     let text = format!("Millrace {version}, broker {broker}\n\n{pages}");
     Reply::text(StatusCode::OK, text)
 }
 
-async fn observed(console: &Console, visitor: Option<&HttpClient>, target: &str) -> Reply {
+async fn diagnostic_page(console: &Console, visitor: Option<&HttpClient>, target: &str) -> Reply {
     let may_describe = |topic: &str| may_describe(&console.shard, visitor, topic);
     let page = console.cluster_queries.page(target, &may_describe).await;
     let error = match page {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Age at which a sample is discarded.
-const OLDEST: Duration = Duration::from_secs(30);
+const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// Maximum number of stored samples.
 const MAX_SAMPLES: usize = 12;
@@ -35,19 +35,21 @@ impl<T> Samples<T> {
         check: Rc<T>,
     ) -> Option<(Duration, Rc<T>)> {
         let mut samples = self.0.borrow_mut();
-        let age = |then: &Instant| now.saturating_duration_since(*then);
-        samples.retain(|(then, _)| age(then) < OLDEST);
-        let useful = || {
+        let age = |sampled_at: &Instant| now.saturating_duration_since(*sampled_at);
+        samples.retain(|(sampled_at, _)| age(sampled_at) < MAX_AGE);
+        let candidates = || {
             samples
                 .iter()
-                .filter(|(then, _)| age(then) >= MIN_SAMPLE_INTERVAL)
+                .filter(|(sampled_at, _)| age(sampled_at) >= MIN_SAMPLE_INTERVAL)
         };
-        let nearest = useful().rev().find(|(then, _)| age(then) >= window);
-        let earlier = nearest.or_else(|| useful().next());
-        let earlier = earlier.map(|(then, check)| (age(then), Rc::clone(check)));
+        let nearest = candidates()
+            .rev()
+            .find(|(sampled_at, _)| age(sampled_at) >= window);
+        let earlier = nearest.or_else(|| candidates().next());
+        let earlier = earlier.map(|(sampled_at, check)| (age(sampled_at), Rc::clone(check)));
         if samples
             .back()
-            .is_none_or(|(then, _)| age(then) >= MIN_SAMPLE_INTERVAL)
+            .is_none_or(|(sampled_at, _)| age(sampled_at) >= MIN_SAMPLE_INTERVAL)
         {
             samples.push_back((now, check));
             if samples.len() > MAX_SAMPLES {

@@ -31,16 +31,16 @@ const FAILURES_PER_MINUTE: u32 = 5;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Maximum number of addresses whose failed logins are tracked.
-const MAX_WRONG: usize = 1_000;
+const MAX_TRACKED_ADDRESSES: usize = 1_000;
 
 /// Number of characters of the cluster ID in the cookie name.
-const ID_LETTERS: usize = 8;
+const CLUSTER_ID_CHARS: usize = 8;
 
 /// The active sessions and the recent failed logins.
 #[derive(Default)]
 pub(super) struct Sessions {
-    known: RefCell<HashMap<String, Session>>,
-    wrong: RefCell<HashMap<IpAddr, (Instant, u32)>>,
+    sessions: RefCell<HashMap<String, Session>>,
+    failures: RefCell<HashMap<IpAddr, (Instant, u32)>>,
 }
 
 struct Session {
@@ -53,7 +53,7 @@ struct Session {
 /// What a user logged in with. A session does not outlast it.
 #[derive(Clone)]
 pub(super) enum Credential {
-    Password(KnownPasswords),
+    Password(PasswordSnapshot),
     Token { expires_ms: u64 },
 }
 
@@ -70,7 +70,7 @@ impl Credential {
 
 /// A user's passwords at the time of a login. The login ends when they change.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct KnownPasswords {
+pub(super) struct PasswordSnapshot {
     name: String,
     /// The SCRAM credentials in the cluster's metadata.
     stored: Vec<UserCredential>,
@@ -78,7 +78,7 @@ pub(super) struct KnownPasswords {
     configured: Vec<Password>,
 }
 
-impl KnownPasswords {
+impl PasswordSnapshot {
     pub(super) fn of(shard: &Shard, name: &str) -> Self {
         let listeners = shard.config().kafka_listeners();
         let configured = listeners.iter().filter_map(|it| it.plain_users.get(name));
@@ -99,9 +99,9 @@ impl KnownPasswords {
 
 impl Sessions {
     /// Returns whether an address is blocked after too many failed logins.
-    pub(super) fn has_to_wait(&self, address: IpAddr) -> bool {
-        let wrong = self.wrong.borrow();
-        let tried = wrong.get(&address);
+    pub(super) fn is_blocked(&self, address: IpAddr) -> bool {
+        let failures = self.failures.borrow();
+        let tried = failures.get(&address);
         tried.is_some_and(|(since, count)| {
             millrace_runtime::elapsed(*since) < MINUTE && *count >= FAILURES_PER_MINUTE
         })
@@ -109,10 +109,10 @@ impl Sessions {
 
     /// Records a failed login.
     pub(super) fn record_failure(&self, address: IpAddr) {
-        let mut wrong = self.wrong.borrow_mut();
-        wrong.retain(|_, (since, _)| millrace_runtime::elapsed(*since) < MINUTE);
-        if wrong.len() < MAX_WRONG {
-            let tried = wrong.entry(address);
+        let mut failures = self.failures.borrow_mut();
+        failures.retain(|_, (since, _)| millrace_runtime::elapsed(*since) < MINUTE);
+        if failures.len() < MAX_TRACKED_ADDRESSES {
+            let tried = failures.entry(address);
             tried.or_insert((millrace_runtime::now(), 0)).1 += 1;
         }
     }
@@ -130,23 +130,23 @@ impl Sessions {
             started_at: now,
             used: now,
         };
-        let mut known = self.known.borrow_mut();
-        known.retain(|_, session| session.is_alive());
-        if known.len() >= MAX_SESSIONS {
-            let idle = known.iter().min_by_key(|(_, session)| session.used);
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.retain(|_, session| session.is_alive());
+        if sessions.len() >= MAX_SESSIONS {
+            let idle = sessions.iter().min_by_key(|(_, session)| session.used);
             let idle = idle.map(|(token, _)| token.clone());
-            idle.map(|token| known.remove(&token));
+            idle.map(|token| sessions.remove(&token));
         }
-        known.insert(token.clone(), session);
+        sessions.insert(token.clone(), session);
         Ok(token)
     }
 
     /// Returns the user of a valid session and resets its idle timeout.
     pub(super) fn user(&self, shard: &Shard, token: &str) -> Option<Principal> {
-        let mut known = self.known.borrow_mut();
-        let session = known.get_mut(token)?;
+        let mut sessions = self.sessions.borrow_mut();
+        let session = sessions.get_mut(token)?;
         if !session.is_valid(shard) {
-            known.remove(token);
+            sessions.remove(token);
             return None;
         }
         session.used = millrace_runtime::now();
@@ -155,12 +155,12 @@ impl Sessions {
 
     /// Returns whether a session is valid, without resetting its idle timeout.
     pub(super) fn is_valid(&self, shard: &Shard, token: &str) -> bool {
-        let known = self.known.borrow();
-        known.get(token).is_some_and(|it| it.is_valid(shard))
+        let sessions = self.sessions.borrow();
+        sessions.get(token).is_some_and(|it| it.is_valid(shard))
     }
 
     pub(super) fn end(&self, token: &str) {
-        self.known.borrow_mut().remove(token);
+        self.sessions.borrow_mut().remove(token);
     }
 }
 
@@ -181,7 +181,7 @@ fn cookie_name(shard: &Shard) -> String {
     let id = shard.cluster_id().chars();
     let id: String = id
         .filter(char::is_ascii_alphanumeric)
-        .take(ID_LETTERS)
+        .take(CLUSTER_ID_CHARS)
         .collect();
     format!("millrace-{id}-{}", shard.broker())
 }
@@ -200,5 +200,5 @@ pub(super) fn token<'a>(shard: &Shard, request: &'a HttpRequest) -> Option<&'a s
     let name = cookie_name(shard);
     let cookies = request.header("cookie")?.split(';');
     let mut pairs = cookies.filter_map(|cookie| cookie.trim().split_once('='));
-    pairs.find_map(|(known, token)| (known == name).then_some(token))
+    pairs.find_map(|(key, token)| (key == name).then_some(token))
 }

@@ -33,19 +33,22 @@ pub(super) struct HttpClient {
     /// The access rules, if they are enforced.
     pub(super) rules: Option<Arc<Rules>>,
     /// See [`locality::is_near`].
-    pub(super) is_near: bool,
+    pub(super) is_local: bool,
 }
 
 impl HttpClient {
     /// Identifies the client of a request.
-    pub(super) async fn of(console: &Console, request: &HttpRequest) -> Result<Self, Problem> {
+    pub(super) async fn identify(
+        console: &Console,
+        request: &HttpRequest,
+    ) -> Result<Self, Problem> {
         let address = request.from;
         let address = address.ok_or_else(|| unauthenticated("the connection has ended"))?;
         Ok(Self {
-            login: Login::of(console, request, address).await?,
+            login: Login::authenticate(console, request, address).await?,
             address,
             rules: console.shard.access().rules(),
-            is_near: locality::is_near(request),
+            is_local: locality::is_near(request),
         })
     }
 
@@ -93,7 +96,7 @@ impl HttpClient {
             address: self.address,
             protocol: Protocol::Http,
             listener: LISTENER,
-            permissions: self.rules.as_deref().map(Permissions::of),
+            permissions: self.rules.as_deref().map(Permissions::uncached),
             audit: shard.audit(),
         }
     }
@@ -126,10 +129,10 @@ async fn check_page(
     request: &HttpRequest,
 ) -> Result<Option<HttpClient>, Problem> {
     let shard = &console.shard;
-    let visitor = HttpClient::of(console, request).await?;
+    let visitor = HttpClient::identify(console, request).await?;
     let caller = visitor.caller(shard);
     if visitor.login.is_some() {
-        caller.may(Operation::Describe, Resource::CLUSTER)?;
+        caller.authorize(Operation::Describe, Resource::CLUSTER)?;
         return Ok(Some(visitor));
     }
     let is_local = locality::is_local(request);

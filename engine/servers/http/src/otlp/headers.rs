@@ -64,14 +64,14 @@ fn parse(text: &str) -> Result<Headers, String> {
 }
 
 fn parse_line(line: &str, headers: &mut Headers) -> Result<(), &'static str> {
-    const FORM: &str = "expected `Name: value` or `name=value`";
+    const USAGE: &str = "expected `Name: value` or `name=value`";
     let line = line.strip_prefix("export ").unwrap_or(line);
     let line = unquoted(line.strip_prefix(VARIABLE).unwrap_or(line));
     if let Some((name, value)) = line.split_once(':').filter(|(name, _)| !name.contains('=')) {
         return add(name, unquoted(value), headers);
     }
     for pair in line.split(',').filter(|pair| !pair.trim().is_empty()) {
-        let (name, value) = pair.split_once('=').ok_or(FORM)?;
+        let (name, value) = pair.split_once('=').ok_or(USAGE)?;
         add(name, &decoded(unquoted(value)), headers)?;
     }
     Ok(())
@@ -83,7 +83,7 @@ fn add(name: &str, value: &str, headers: &mut Headers) -> Result<(), &'static st
     if RESERVED.contains(&name.as_str()) {
         return Err("the exporter sets this header itself");
     }
-    if headers.iter().any(|(known, _)| *known == name) {
+    if headers.iter().any(|(existing, _)| *existing == name) {
         return Err("the header is already set");
     }
     if value.is_empty() || !value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
@@ -96,11 +96,11 @@ fn add(name: &str, value: &str, headers: &mut Headers) -> Result<(), &'static st
 /// Strips blanks, and one pair of quotes around the whole text.
 fn unquoted(text: &str) -> &str {
     let text = text.trim();
-    let inside = |quote: char| {
-        let inside = text.strip_prefix(quote)?.strip_suffix(quote)?;
-        (!inside.contains(quote)).then_some(inside)
+    let inner = |quote: char| {
+        let inner = text.strip_prefix(quote)?.strip_suffix(quote)?;
+        (!inner.contains(quote)).then_some(inner)
     };
-    inside('"').or_else(|| inside('\'')).unwrap_or(text)
+    inner('"').or_else(|| inner('\'')).unwrap_or(text)
 }
 
 #[cfg(test)]
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_files_never_yield_an_invalid_header() {
+    fn corrupt_files_never_yield_an_invalid_header() {
         let mut state = 1_u64;
         for round in 0..20_000 {
             let mut bytes = FORMS[round % FORMS.len()].as_bytes().to_vec();

@@ -15,7 +15,7 @@ const CUMULATIVE: u8 = 2;
 const DELTA: u8 = 1;
 
 /// Converts a metrics page. `started` is the broker's start time.
-pub(super) fn of_text(page: &str, started: &str, now: &str) -> Vec<Value> {
+pub(super) fn from_text(page: &str, started: &str, now: &str) -> Vec<Value> {
     let (mut metrics, mut family, mut help) = (Vec::new(), Family::default(), "");
     for line in page.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
@@ -63,13 +63,16 @@ pub(super) fn of_client(client: &ClientEntry, now: &str) -> Vec<Value> {
 
 /// Returns the resource attributes that identify a client.
 pub(super) fn resource_of(client: &ClientEntry) -> Vec<Value> {
-    let known = |name: &Option<String>| name.clone().unwrap_or_default();
+    let or_empty = |name: &Option<String>| name.clone().unwrap_or_default();
     attributes_of([
-        ("service.name", known(&client.client_id)),
+        ("service.name", or_empty(&client.client_id)),
         ("service.instance.id", client.client_instance_id.clone()),
-        ("client_id", known(&client.client_id)),
-        ("client_software_name", known(&client.software)),
-        ("client_software_version", known(&client.software_version)),
+        ("client_id", or_empty(&client.client_id)),
+        ("client_software_name", or_empty(&client.software)),
+        (
+            "client_software_version",
+            or_empty(&client.software_version),
+        ),
         ("client.address", client.peer.clone()),
     ])
 }
@@ -86,8 +89,8 @@ impl<'a> Sample<'a> {
         let end = line.find(['{', ' '])?;
         let (name, mut rest) = line.split_at(end);
         let mut labels = Vec::new();
-        if let Some(inside) = rest.strip_prefix('{') {
-            rest = inside;
+        if let Some(label_text) = rest.strip_prefix('{') {
+            rest = label_text;
             while !rest.starts_with('}') {
                 let (label, quoted) = rest.split_once("=\"")?;
                 let (value, after) = unquoted(quoted)?;
@@ -179,13 +182,13 @@ impl Family {
                     .iter()
                     .filter(|(bound, _)| bound.is_finite());
                 let finite: Vec<_> = finite.collect();
-                let mut below = 0.0;
+                let mut previous = 0.0;
                 let mut counts = Vec::new();
-                for (_, all) in &finite {
-                    counts.push(count(all - below));
-                    below = *all;
+                for (_, cumulative) in &finite {
+                    counts.push(count(cumulative - previous));
+                    previous = *cumulative;
                 }
-                counts.push(count(histogram.count - below));
+                counts.push(count(histogram.count - previous));
                 point["explicitBounds"] = finite.iter().map(|(bound, _)| json!(bound)).collect();
                 point["bucketCounts"] = Value::Array(counts);
                 point
@@ -237,7 +240,7 @@ c_seconds_count{stage="ack"} 6
 "#;
 
     #[test]
-    fn a_sum_of_a_client_stays_a_sum() {
+    fn a_client_sum_is_exported_as_a_sum() {
         use millrace_latency::otlp::{ClientMetric, Sum};
 
         let sum = Sum {
@@ -255,21 +258,25 @@ c_seconds_count{stage="ack"} 6
             metrics: vec![metric(Some(sum)), metric(None)],
             ..ClientEntry::default()
         };
-        let all = of_client(&client, "9");
+        let metrics = of_client(&client, "9");
         let point = json!({ "startTimeUnixNano": "3", "timeUnixNano": "4", "asDouble": 7.0, "attributes": [] });
         assert_eq!(
-            all[0]["sum"],
+            metrics[0]["sum"],
             json!({ "dataPoints": [point], "aggregationTemporality": 2, "isMonotonic": true })
         );
-        assert_eq!(all[1]["gauge"]["dataPoints"][0]["timeUnixNano"], "9");
+        assert_eq!(metrics[1]["gauge"]["dataPoints"][0]["timeUnixNano"], "9");
     }
 
     #[test]
     fn each_metric_type_maps_to_its_otlp_type() {
-        let all = of_text(PAGE, "1", "2");
-        assert_eq!(all.len(), 3);
-        let (sum, gauge, histogram) = (&all[0]["sum"], &all[1]["gauge"], &all[2]["histogram"]);
-        assert_eq!(all[0]["description"], "All of it.");
+        let metrics = from_text(PAGE, "1", "2");
+        assert_eq!(metrics.len(), 3);
+        let (sum, gauge, histogram) = (
+            &metrics[0]["sum"],
+            &metrics[1]["gauge"],
+            &metrics[2]["histogram"],
+        );
+        assert_eq!(metrics[0]["description"], "All of it.");
         assert_eq!(sum["isMonotonic"], true);
         assert_eq!(sum["dataPoints"][0]["asDouble"], 5.0);
         assert_eq!(

@@ -49,19 +49,19 @@ pub fn run(shard: &Rc<Shard>) {
     shard.spawn_background(async move {
         loop {
             sleep(interval).await;
-            let Ok(gathered) = gather(&sending).await else {
+            let Ok(data) = gather(&sending).await else {
                 // A shard has stopped, so the broker is shutting down.
                 return;
             };
             // The original is kept in case the export panics.
             let mut copy = sender.clone();
             let export = move || {
-                copy.send(&gathered);
+                copy.send(&data);
                 copy
             };
             match detached(export).await {
                 Ok(copy) => sender = copy,
-                Err(error) => sender.was_aborted(error.to_string()),
+                Err(error) => sender.record_abort(error.to_string()),
             }
         }
     });

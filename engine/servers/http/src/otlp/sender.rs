@@ -54,46 +54,46 @@ impl Sender {
         }
     }
 
-    pub(super) fn send(&mut self, gathered: &ExportData) {
+    pub(super) fn send(&mut self, data: &ExportData) {
         let resource = attributes_of([
             ("service.name", "millrace".to_owned()),
-            ("service.namespace", gathered.cluster_id.clone()),
+            ("service.namespace", data.cluster_id.clone()),
             ("service.instance.id", self.broker.to_string()),
             ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
         ]);
-        self.send_metrics(&resource, gathered);
-        self.send_traces(&resource, gathered);
+        self.send_metrics(&resource, data);
+        self.send_traces(&resource, data);
     }
 
     /// Records that an export could not be started or has panicked.
-    pub(super) fn was_aborted(&mut self, error: String) {
+    pub(super) fn record_abort(&mut self, error: String) {
         self.metrics.record(Err(error));
     }
 
-    fn send_metrics(&mut self, resource: &[Value], gathered: &ExportData) {
+    fn send_metrics(&mut self, resource: &[Value], data: &ExportData) {
         let now = nanos(SystemTime::now());
-        let own = metrics::of_text(&gathered.metrics, &nanos(self.started), &now);
-        let mut all = vec![scoped(resource, "scopeMetrics", "metrics", own)];
-        for client in &gathered.clients {
+        let broker_metrics = metrics::from_text(&data.metrics, &nanos(self.started), &now);
+        let mut resources = vec![scoped(resource, "scopeMetrics", "metrics", broker_metrics)];
+        for client in &data.clients {
             let (resource, reported) = (
                 metrics::resource_of(client),
                 metrics::of_client(client, &now),
             );
-            all.push(scoped(&resource, "scopeMetrics", "metrics", reported));
+            resources.push(scoped(&resource, "scopeMetrics", "metrics", reported));
         }
-        let outcome = self.post(&self.metrics, &json!({ "resourceMetrics": all }));
+        let outcome = self.post(&self.metrics, &json!({ "resourceMetrics": resources }));
         self.metrics.record(outcome);
     }
 
-    fn send_traces(&mut self, resource: &[Value], gathered: &ExportData) {
-        let slow = gathered.slow.batches.iter();
+    fn send_traces(&mut self, resource: &[Value], data: &ExportData) {
+        let slow = data.slow.batches.iter();
         let new: Vec<_> = slow
             .filter(|batch| batch.at_ms > self.exported_until_ms)
             .collect();
         let Some(latest) = new.iter().map(|batch| batch.at_ms).max() else {
             return;
         };
-        let spans = new.into_iter().flat_map(spans::of).collect();
+        let spans = new.into_iter().flat_map(spans::from_batch).collect();
         let traces = scoped(resource, "scopeSpans", "spans", spans);
         let outcome = self.post(&self.traces, &json!({ "resourceSpans": [traces] }));
         if outcome.is_ok() {
@@ -106,10 +106,10 @@ impl Sender {
         let configured = self.headers.as_deref().map(headers::read).transpose()?;
         let mut headers = configured.unwrap_or_default();
         headers.push(("content-type".to_owned(), "application/json".to_owned()));
-        let posted = self
+        let result = self
             .client
             .post(&signal.url, &headers, message.to_string().as_bytes());
-        posted.map_err(|error| error.to_string())
+        result.map_err(|error| error.to_string())
     }
 }
 
@@ -141,9 +141,9 @@ impl Signal {
 }
 
 /// Wraps metrics or spans in a resource and the broker's scope.
-fn scoped(resource: &[Value], scopes: &str, what: &str, all: Vec<Value>) -> Value {
-    let scope = json!({ "scope": { "name": "millrace" }, what: all });
-    json!({ "resource": { "attributes": resource }, scopes: [scope] })
+fn scoped(resource: &[Value], scopes_key: &str, items_key: &str, items: Vec<Value>) -> Value {
+    let scope = json!({ "scope": { "name": "millrace" }, items_key: items });
+    json!({ "resource": { "attributes": resource }, scopes_key: [scope] })
 }
 
 /// Formats a time as a string of nanoseconds since 1970, as OTLP JSON requires.

@@ -13,21 +13,21 @@ const SERVER: u8 = 2;
 /// The span kind of a stage.
 const INTERNAL: u8 = 1;
 
-pub(super) fn of(batch: &SlowEntry) -> Vec<Value> {
+pub(super) fn from_batch(batch: &SlowEntry) -> Vec<Value> {
     let SlowEntry {
         at_ms,
         topic,
         partition,
         ..
     } = batch;
-    let place = format!(
+    let identity = format!(
         "{at_ms} {topic} {partition} {} {}",
         batch.shard, batch.total_us
     );
     // IDs are derived from the batch, so a repeated export produces the same IDs.
     let id = |number: usize| {
         let mut hasher = DefaultHasher::new();
-        (&place, number).hash(&mut hasher);
+        (&identity, number).hash(&mut hasher);
         format!("{:016x}", hasher.finish())
     };
     let (trace, root) = (format!("{}{}", id(0), id(100)), id(1));
@@ -83,9 +83,9 @@ mod tests {
             stages_us: vec![0.0, 100.0, 0.0, 50.0, 300.0, 0.0, 50.0],
             ..SlowEntry::default()
         };
-        let spans = of(&batch);
+        let spans = from_batch(&batch);
         let field = |span: &Value, name: &str| span[name].as_str().unwrap_or_default().to_owned();
-        let all: Vec<_> = spans
+        let actual: Vec<_> = spans
             .iter()
             .map(|span| {
                 (
@@ -104,7 +104,7 @@ mod tests {
         ];
         let expected =
             expected.map(|(name, from, to)| (name.to_owned(), from.to_owned(), to.to_owned()));
-        assert_eq!(all, expected);
+        assert_eq!(actual, expected);
         assert_eq!(field(&spans[1], "parentSpanId"), field(&spans[0], "spanId"));
         assert_eq!(
             (

@@ -69,7 +69,7 @@ pub(crate) async fn create_acls(
     let requested: Vec<Result<Acl, Rejection>> =
         request.creations.iter().map(created_acl).collect();
     let legal = requested.iter().flatten().cloned().collect();
-    let added = rules::exchange(shard, &context.caller(), Vec::new(), legal).await;
+    let added = rules::replace(shard, &context.caller(), Vec::new(), legal).await;
     let added = added.map(drop);
     let results = requested.into_iter().map(|requested| {
         let (error_code, error_message) = code_and_message(requested.and_then(|_| added.clone()));
@@ -94,7 +94,7 @@ pub(crate) async fn delete_acls(
     let legal: Vec<_> = filters.iter().flatten().cloned().collect();
     let mut removed = Vec::with_capacity(legal.len());
     for run in AclFilter::runs(&legal) {
-        match rules::exchange(shard, &context.caller(), run.to_vec(), Vec::new()).await {
+        match rules::replace(shard, &context.caller(), run.to_vec(), Vec::new()).await {
             Ok(acls) => removed.extend(acls.into_iter().map(Ok)),
             Err(rejection) => {
                 removed.resize(legal.len(), Err(rejection));

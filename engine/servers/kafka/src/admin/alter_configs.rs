@@ -2,7 +2,7 @@
 //! changes only the named ones.
 //!
 //! Requests are validated in the same order as in Kafka, so that clients get the error codes they
-//! expect: first the form of the request (`check_form`), then the settings of the resource
+//! expect: first the form of the request (`validate_changes`), then the settings of the resource
 //! ([`Resource`]). Nothing is changed until both checks pass.
 
 use millrace_config::logging::{self, LoggerError};
@@ -34,15 +34,16 @@ pub(crate) async fn alter_configs(
     context: &RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let named = |(kind, name): (i8, &String)| (kind, name.clone());
+    let resource_key = |(kind, name): (i8, &String)| (kind, name.clone());
     let resources = request.resources.iter();
-    let duplicates = duplicates(resources.map(|r| named((r.resource_type, &r.resource_name))));
+    let duplicates =
+        duplicates(resources.map(|r| resource_key((r.resource_type, &r.resource_name))));
     let response = async |resource: &AlterConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let configs = resource.configs.iter();
         let configs = configs.map(|config| (config.name.as_str(), SET, config.value.as_deref()));
-        let result = match duplicates.contains(&named((kind, name))) {
-            true => Err(twice()),
+        let result = match duplicates.contains(&resource_key((kind, name))) {
+            true => Err(duplicate_error()),
             false => {
                 let configs = configs.collect();
                 replace(shard, context, kind, name, configs, request.validate_only).await
@@ -70,9 +71,10 @@ pub(crate) async fn incremental_alter_configs(
     context: &RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let named = |(kind, name): (i8, &String)| (kind, name.clone());
+    let resource_key = |(kind, name): (i8, &String)| (kind, name.clone());
     let resources = request.resources.iter();
-    let duplicates = duplicates(resources.map(|r| named((r.resource_type, &r.resource_name))));
+    let duplicates =
+        duplicates(resources.map(|r| resource_key((r.resource_type, &r.resource_name))));
     let response = async |resource: &IncrementalAlterConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let configs = resource.configs.iter();
@@ -80,8 +82,8 @@ pub(crate) async fn incremental_alter_configs(
             let value = config.value.as_deref();
             (config.name.as_str(), config.config_operation, value)
         });
-        let result = match duplicates.contains(&named((kind, name))) {
-            true => Err(twice()),
+        let result = match duplicates.contains(&resource_key((kind, name))) {
+            true => Err(duplicate_error()),
             false => {
                 let configs = configs.collect();
                 alter(shard, context, kind, name, configs, request.validate_only).await
@@ -120,7 +122,7 @@ async fn replace(
     requested_changes: Vec<ConfigChange<'_>>,
     validate_only: bool,
 ) -> Result<(), Rejection> {
-    check_form(&requested_changes)?;
+    validate_changes(&requested_changes)?;
     if kind == ResourceType::BrokerLogger as i8 {
         let message = "logger levels can only be changed with IncrementalAlterConfigs";
         return Err(Rejection::new(ErrorCode::InvalidRequest, message));
@@ -132,9 +134,9 @@ async fn replace(
         requested.map(|(name, _, value)| ((*name).to_owned(), value.map(str::to_owned)));
     let requested: Vec<Change> = requested.collect();
     let present = resource.own().into_keys();
-    let gone = present.filter(|name| requested.iter().all(|(requested, _)| requested != name));
-    let gone: Vec<Change> = gone.map(|name| (name, None)).collect();
-    let changes = gone.into_iter().chain(requested).collect();
+    let removed = present.filter(|name| requested.iter().all(|(requested, _)| requested != name));
+    let removed: Vec<Change> = removed.map(|name| (name, None)).collect();
+    let changes = removed.into_iter().chain(requested).collect();
     change(&resource, context, changes, validate_only).await
 }
 
@@ -146,25 +148,25 @@ async fn alter(
     requested_changes: Vec<ConfigChange<'_>>,
     validate_only: bool,
 ) -> Result<(), Rejection> {
-    check_form(&requested_changes)?;
+    validate_changes(&requested_changes)?;
     if kind == ResourceType::BrokerLogger as i8 {
         let caller = context.caller();
-        caller.may(Operation::AlterConfigs, rules::Resource::CLUSTER)?;
+        caller.authorize(Operation::AlterConfigs, rules::Resource::CLUSTER)?;
         check_broker(shard, name)?;
         return alter_loggers(&requested_changes, validate_only);
     }
     let subject = subject(shard, ResourceType::from_i8(kind)?, name)?;
     let resource = Resource::of(shard, subject);
-    let mut own = None;
+    let mut effective = None;
     let mut changes = Vec::with_capacity(requested_changes.len());
     for (name, operation, value) in requested_changes {
         let value = match (operation, value) {
             (SET, value) => value.map(str::to_owned),
             (DELETE, _) => None,
             (APPEND | SUBTRACT, Some(value)) if resource.is_list(name) => {
-                let own: &BTreeMap<String, String> =
-                    own.get_or_insert_with(|| resource.effective());
-                let present = own.get(name).map_or("", String::as_str);
+                let effective: &BTreeMap<String, String> =
+                    effective.get_or_insert_with(|| resource.effective());
+                let present = effective.get(name).map_or("", String::as_str);
                 Some(list_with(present, value, operation == APPEND))
             }
             (APPEND | SUBTRACT, _) => {
@@ -189,8 +191,8 @@ async fn change(
     validate_only: bool,
 ) -> Result<(), Rejection> {
     // Ignore resets of unknown settings: Kafka's tools delete settings that they may have set.
-    changes.retain(|(name, value)| value.is_some() || resource.knows(name));
-    let intent = Intent::of(validate_only);
+    changes.retain(|(name, value)| value.is_some() || resource.has_setting(name));
+    let intent = Intent::from_validate_only(validate_only);
     resource.change(&context.caller(), changes, intent).await
 }
 
@@ -213,45 +215,45 @@ fn alter_loggers(
     logging::change_loggers(&changes, validate_only).map_err(|error| {
         let code = match error {
             LoggerError::Unknown(_) | LoggerError::Level { .. } => ErrorCode::InvalidConfig,
-            LoggerError::NotOurs | LoggerError::Root => ErrorCode::InvalidRequest,
+            LoggerError::NotInstalled | LoggerError::Root => ErrorCode::InvalidRequest,
         };
         Rejection::new(code, error.to_string())
     })
 }
 
 /// Rejects duplicate names and null values, which Kafka rejects for every resource type.
-fn check_form(changes: &[ConfigChange<'_>]) -> Result<(), Rejection> {
+fn validate_changes(changes: &[ConfigChange<'_>]) -> Result<(), Rejection> {
     let reject = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
     let mut names = HashSet::default();
     if let Some((name, ..)) = changes.iter().find(|(name, ..)| !names.insert(*name)) {
         return reject(format!("`{name}` is in the request twice"));
     }
-    let without = changes
+    let null_names = changes
         .iter()
         .filter(|(_, operation, value)| *operation != DELETE && value.is_none());
-    let without: Vec<&str> = without.map(|(name, ..)| *name).collect();
-    match without.is_empty() {
+    let null_names: Vec<&str> = null_names.map(|(name, ..)| *name).collect();
+    match null_names.is_empty() {
         true => Ok(()),
-        false => reject(format!("no value is given for {}", without.join(", "))),
+        false => reject(format!("no value is given for {}", null_names.join(", "))),
     }
 }
 
-fn twice() -> Rejection {
+fn duplicate_error() -> Rejection {
     let message = "the resource is in the request twice";
     Rejection::new(ErrorCode::InvalidRequest, message)
 }
 
 /// Returns the list with the `changed` elements added (without duplicates) or removed.
-fn list_with(present: &str, changed: &str, adds: bool) -> String {
+fn list_with(present: &str, changed: &str, is_append: bool) -> String {
     let elements = |text| -> Vec<&str> {
         let elements = str::split(text, ',').map(str::trim);
         elements.filter(|element| !element.is_empty()).collect()
     };
     let (mut present, changed) = (elements(present), elements(changed));
-    match adds {
+    match is_append {
         true => {
-            let mut known: HashSet<&str> = present.iter().copied().collect();
-            present.extend(changed.into_iter().filter(|element| known.insert(element)));
+            let mut seen: HashSet<&str> = present.iter().copied().collect();
+            present.extend(changed.into_iter().filter(|element| seen.insert(element)));
         }
         false => {
             let changed: HashSet<&str> = changed.into_iter().collect();
@@ -269,7 +271,7 @@ mod tests {
     #[test]
     fn nulls_and_duplicates_are_rejected_first() {
         assert_eq!(
-            check_form(&[("a", SET, Some("1")), ("b", DELETE, None)]),
+            validate_changes(&[("a", SET, Some("1")), ("b", DELETE, None)]),
             Ok(())
         );
         for changes in [
@@ -277,21 +279,21 @@ mod tests {
             [("a", APPEND, None), ("b", SET, Some("1"))],
             [("a", SET, Some("1")), ("a", DELETE, None)],
         ] {
-            let rejection = check_form(&changes).unwrap_err();
+            let rejection = validate_changes(&changes).unwrap_err();
             assert_eq!(rejection.code, ErrorCode::InvalidRequest, "{changes:?}");
         }
     }
 
     #[test]
     fn lists_support_append_and_subtract() {
-        for (present, changed, adds, expected) in [
+        for (present, changed, is_append, expected) in [
             ("delete", "compact", true, "delete,compact"),
             ("delete", "delete", true, "delete"),
             ("compact,delete", "delete", false, "compact"),
             ("delete", "delete", false, ""),
             ("", "0:1, 1:2", true, "0:1,1:2"),
         ] {
-            assert_eq!(list_with(present, changed, adds), expected);
+            assert_eq!(list_with(present, changed, is_append), expected);
         }
     }
 }

@@ -17,7 +17,7 @@ const PARTITIONS_PER_BATCH: u32 = 5_000;
 /// Returns how many topics a client may create, grow or delete in one batch. With a quota it is
 /// one, because the quota is checked before each topic and charged after it.
 pub(super) fn topics_per_batch(context: &RequestContext) -> usize {
-    match context.limits_changes() {
+    match context.limits_mutations() {
         true => 1,
         false => CHANGES_PER_BATCH,
     }

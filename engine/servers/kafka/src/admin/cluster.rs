@@ -11,14 +11,14 @@ use millrace_kafka::{
 };
 use millrace_model::{ErrorCode, LogId, is_internal_topic};
 use millrace_operations::operations::Caller;
-use millrace_operations::operations::names::is_legal;
+use millrace_operations::operations::names::is_valid_name;
 use millrace_replication::cluster::{Cluster, Operation, Partition};
 use millrace_security::rules::Resource;
 use millrace_shard::shard::{Shard, partition_count};
 
 use crate::cluster::{
-    PartitionFields, WithoutListener, cluster_id, controller_id, known_brokers, leader_error,
-    living_brokers, offline_replicas, signed_epoch, signed_id, signed_ids,
+    PartitionFields, WithoutListener, cluster_id, controller_id, leader_error, live_brokers,
+    offline_replicas, registered_brokers, signed_epoch, signed_id, signed_ids,
 };
 use crate::context::RequestContext;
 use crate::operations;
@@ -58,8 +58,8 @@ pub(crate) async fn describe_cluster(
         };
     }
     let brokers = match request.include_fenced_brokers {
-        true => known_brokers(shard, context),
-        false => living_brokers(shard, context),
+        true => registered_brokers(shard, context),
+        false => live_brokers(shard, context),
     };
     // This broker is listed even if it is fenced. Report that only to clients that asked for fenced
     // brokers: the field does not exist before version 2.
@@ -103,28 +103,30 @@ pub(crate) async fn describe_topic_partitions(
         shard,
         caller: &caller,
         without_listener: WithoutListener::of(shard, context),
-        room: limit.clamp(1, MAX_PARTITIONS_PER_RESPONSE),
+        remaining: limit.clamp(1, MAX_PARTITIONS_PER_RESPONSE),
         topics: Vec::new(),
         next: None,
     };
     let from = request.cursor;
-    let begins = |name: &str| {
+    let is_from_cursor = |name: &str| {
         from.as_ref()
             .is_none_or(|cursor| name >= cursor.topic_name.as_str())
     };
     let (cluster, mut pace) = (shard.metadata().cluster().clone(), shard.pace());
-    let mut named = BTreeSet::new();
+    let mut requested_names = BTreeSet::new();
     let add = |topic: TopicRequest| {
-        named.insert(topic.name);
+        requested_names.insert(topic.name);
     };
     pace.for_each(request.topics, add).await;
     // A request without topics lists all topics, page by page.
-    let lists_all = named.is_empty();
-    let all = cluster.topics().take_while(|_| lists_all);
-    let all = all.map(|topic| &*topic.name);
-    for name in all.chain(named.iter().map(String::as_str)) {
+    let lists_all = requested_names.is_empty();
+    let all_names = cluster.topics().take_while(|_| lists_all);
+    let all_names = all_names.map(|topic| &*topic.name);
+    for name in all_names.chain(requested_names.iter().map(String::as_str)) {
         pace.step().await;
-        if !begins(name) || lists_all && !caller.can(Operation::Describe, Resource::topic(name)) {
+        if !is_from_cursor(name)
+            || lists_all && !caller.can(Operation::Describe, Resource::topic(name))
+        {
             continue;
         }
         let first = from
@@ -167,7 +169,7 @@ struct TopicPage<'a> {
     shard: &'a Shard,
     caller: &'a Caller<'a>,
     without_listener: WithoutListener,
-    room: usize,
+    remaining: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
     next: Option<Cursor>,
 }
@@ -187,8 +189,8 @@ impl TopicPage<'_> {
             return;
         }
         let cluster = self.shard.metadata().cluster();
-        let Some(topic) = cluster.topic_named(&name) else {
-            let code = match is_legal(&name) {
+        let Some(topic) = cluster.topic_by_name(&name) else {
+            let code = match is_valid_name(&name) {
                 true => ErrorCode::UnknownTopicOrPartition,
                 false => ErrorCode::InvalidTopicException,
             };
@@ -200,15 +202,15 @@ impl TopicPage<'_> {
             });
             return;
         };
-        let left = partition_count(topic).saturating_sub(first);
-        let taken = left.min(u32::try_from(self.room).unwrap_or(u32::MAX));
-        self.room -= taken as usize;
-        if taken < left {
+        let available = partition_count(topic).saturating_sub(first);
+        let count = available.min(u32::try_from(self.remaining).unwrap_or(u32::MAX));
+        self.remaining -= count as usize;
+        if count < available {
             self.next = Some(Cursor {
                 topic_name: name.clone(),
-                partition_index: i32::try_from(first + taken).unwrap_or(i32::MAX),
+                partition_index: i32::try_from(first + count).unwrap_or(i32::MAX),
             });
-            if taken == 0 {
+            if count == 0 {
                 return;
             }
         }
@@ -219,8 +221,10 @@ impl TopicPage<'_> {
             partitions: topic
                 .logs()
                 .skip(first as usize)
-                .take(taken as usize)
-                .map(|(log, partition)| described(&cluster, &self.without_listener, log, partition))
+                .take(count as usize)
+                .map(|(log, partition)| {
+                    describe_partition(&cluster, &self.without_listener, log, partition)
+                })
                 .collect(),
             topic_authorized_operations,
             ..DescribeTopicPartitionsResponseTopic::default()
@@ -228,7 +232,7 @@ impl TopicPage<'_> {
     }
 }
 
-fn described(
+fn describe_partition(
     cluster: &Cluster,
     without_listener: &WithoutListener,
     log: LogId,
@@ -252,6 +256,6 @@ fn described(
         replicas: &described.replica_nodes,
         offline: &mut described.offline_replicas,
     };
-    without_listener.hide(fields, ErrorCode::ListenerNotFound);
+    without_listener.mark_offline(fields, ErrorCode::ListenerNotFound);
     described
 }

@@ -19,7 +19,7 @@ use millrace_model::{ErrorCode, MirrorStage, TopicName, TopicSettings};
 use millrace_operations::mirror::MIRROR_ORIGIN;
 use millrace_operations::operations::broker_settings::without_credentials;
 use millrace_operations::operations::layers::{ConfigSource, Layer, Layers};
-use millrace_operations::operations::names::is_legal;
+use millrace_operations::operations::names::is_valid_name;
 use millrace_operations::operations::settings::Subject;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Cluster, NamedKind, NamedOwner, Operation};
@@ -67,8 +67,8 @@ impl ResourceType {
     }
 
     pub(super) fn from_i8(number: i8) -> Result<Self, Rejection> {
-        let mut known = Self::ALL.into_iter();
-        known.find(|known| *known as i8 == number).ok_or_else(|| {
+        let mut types = Self::ALL.into_iter();
+        types.find(|types| *types as i8 == number).ok_or_else(|| {
             let message = format!("there is no resource of type {number}");
             Rejection::new(ErrorCode::InvalidRequest, message)
         })
@@ -81,13 +81,13 @@ impl ResourceType {
 /// The name is missing or invalid, the resource is a logger, or it is another broker.
 pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<Subject, Rejection> {
     let reject = |message: &str| Err(Rejection::new(ErrorCode::InvalidRequest, message));
-    let named = |kind| {
+    let named_subject = |kind| {
         let name = name.to_owned();
         Ok(Subject::Named(NamedOwner { kind, name }))
     };
     match kind {
         _ if name.is_empty() && kind.needs_name() => reject("the resource has no name"),
-        ResourceType::Topic if !is_legal(name) => {
+        ResourceType::Topic if !is_valid_name(name) => {
             let message = format!("`{name}` is not a valid topic name");
             Err(Rejection::new(ErrorCode::InvalidTopicException, message))
         }
@@ -96,11 +96,11 @@ pub(super) fn subject(shard: &Shard, kind: ResourceType, name: &str) -> Result<S
             if !name.is_empty() {
                 check_broker(shard, name)?;
             }
-            named(NamedKind::Broker)
+            named_subject(NamedKind::Broker)
         }
         ResourceType::BrokerLogger => reject("loggers have levels but no stored settings"),
-        ResourceType::ClientMetrics => named(NamedKind::ClientMetrics),
-        ResourceType::Group => named(NamedKind::Group),
+        ResourceType::ClientMetrics => named_subject(NamedKind::ClientMetrics),
+        ResourceType::Group => named_subject(NamedKind::Group),
     }
 }
 
@@ -157,7 +157,7 @@ pub(crate) async fn describe_configs(
     let (caller, layers) = (context.caller(), Layers::of(shard));
     let describe = |resource: DescribeConfigsResource| {
         let keys = resource.configuration_keys.iter().flatten();
-        let wants = DescribeOptions {
+        let options = DescribeOptions {
             keys: keys.map(String::as_str).collect(),
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
@@ -165,17 +165,17 @@ pub(crate) async fn describe_configs(
         let name = &resource.resource_name;
         let kind = ResourceType::from_i8(resource.resource_type);
         let kind = kind.and_then(|kind| {
-            let allowed = caller.may(Operation::DescribeConfigs, kind.resource(name));
+            let allowed = caller.authorize(Operation::DescribeConfigs, kind.resource(name));
             allowed.map(|()| kind)
         });
         let described = kind.and_then(|kind| match kind {
-            ResourceType::Topic => topic_configs(shard, &layers, name, &wants),
-            ResourceType::Broker => broker_configs(shard, &layers, name, &wants),
-            ResourceType::BrokerLogger => check_broker(shard, name).map(|()| loggers(&wants)),
+            ResourceType::Topic => topic_configs(shard, &layers, name, &options),
+            ResourceType::Broker => broker_configs(shard, &layers, name, &options),
+            ResourceType::BrokerLogger => check_broker(shard, name).map(|()| loggers(&options)),
             ResourceType::ClientMetrics => {
-                named_configs(shard, &layers, NamedKind::ClientMetrics, name, &wants)
+                named_configs(shard, &layers, NamedKind::ClientMetrics, name, &options)
             }
-            ResourceType::Group => named_configs(shard, &layers, NamedKind::Group, name, &wants),
+            ResourceType::Group => named_configs(shard, &layers, NamedKind::Group, name, &options),
         });
         let (configs, result) = match described {
             Ok(configs) => (configs, Ok(())),
@@ -190,10 +190,10 @@ pub(crate) async fn describe_configs(
             configs,
         }
     };
-    let named = |resource: &DescribeConfigsResource| {
+    let resource_key = |resource: &DescribeConfigsResource| {
         (resource.resource_type, resource.resource_name.clone())
     };
-    let resources = distinct(request.resources, named);
+    let resources = distinct(request.resources, resource_key);
     DescribeConfigsResponse {
         results: shard.pace().map(resources, describe).await,
         ..DescribeConfigsResponse::default()
@@ -214,9 +214,9 @@ impl DescribeOptions<'_> {
     }
 
     /// Builds the response entry for a setting, with its value and source.
-    fn described(
+    fn config_entry(
         &self,
-        setting: Described,
+        setting: SettingAttributes,
         value: Option<String>,
         chain: Vec<Layer>,
     ) -> DescribeConfigsResourceResult {
@@ -247,20 +247,20 @@ fn synonym(layer: Layer, is_sensitive: bool) -> DescribeConfigsSynonym {
 }
 
 /// The attributes of a setting that do not depend on its value.
-struct Described {
+struct SettingAttributes {
     name: String,
     kind: Kind,
     read_only: bool,
     documentation: Option<String>,
 }
 
-impl Described {
-    fn of(setting: Setting, wants: &DescribeOptions<'_>) -> Self {
+impl SettingAttributes {
+    fn of(setting: Setting, options: &DescribeOptions<'_>) -> Self {
         Self {
             name: setting.row.name.to_owned(),
             kind: setting.row.kind,
             read_only: false,
-            documentation: wants.documentation.then(|| setting.documentation()),
+            documentation: options.documentation.then(|| setting.documentation()),
         }
     }
 }
@@ -269,33 +269,35 @@ fn topic_configs(
     shard: &Shard,
     layers: &Layers,
     name: &str,
-    wants: &DescribeOptions<'_>,
+    options: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     TopicName::parse(name)
         .map_err(|error| Rejection::new(ErrorCode::InvalidTopicException, error.to_string()))?;
     let cluster = shard.metadata().cluster();
-    let Some(topic) = cluster.topic_named(name) else {
+    let Some(topic) = cluster.topic_by_name(name) else {
         let message = format!("there is no topic `{name}`");
         return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     let entries = topic_settings_of(shard, topic).entries().into_iter();
-    let requested = entries.filter(|(name, _)| wants.key(name));
+    let requested = entries.filter(|(name, _)| options.key(name));
     let described = requested.map(|(name, value)| {
         let setting = catalogue::topic(name).expect("a test compares both lists");
         let chain = topic_chain(layers, name, &value, overrides(topic, name));
-        wants.described(Described::of(setting, wants), Some(value), chain)
+        options.config_entry(SettingAttributes::of(setting, options), Some(value), chain)
     });
     // Only a cluster that mirrors back asks for the origin, and does so by name.
     let origin = (topic.mirror())
-        .filter(|state| state.stage == MirrorStage::Promoted && wants.keys.contains(MIRROR_ORIGIN))
+        .filter(|state| {
+            state.stage == MirrorStage::Promoted && options.keys.contains(MIRROR_ORIGIN)
+        })
         .map(|state| {
-            let setting = Described {
+            let setting = SettingAttributes {
                 name: MIRROR_ORIGIN.to_owned(),
                 kind: Kind::String,
                 read_only: true,
                 documentation: None,
             };
-            wants.described(setting, Some(state.source_id.to_string()), Vec::new())
+            options.config_entry(setting, Some(state.source_id.to_string()), Vec::new())
         });
     Ok(described.chain(origin).collect())
 }
@@ -304,7 +306,7 @@ fn broker_configs(
     shard: &Shard,
     layers: &Layers,
     name: &str,
-    wants: &DescribeOptions<'_>,
+    options: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     let of_all = name.is_empty();
     if !of_all {
@@ -313,7 +315,7 @@ fn broker_configs(
     let derived = derived::settings(&shard.config());
     let mut names = layers.names();
     names.extend(derived.iter().map(|layer| layer.name.clone()));
-    let described = names.into_iter().filter(|name| wants.key(name));
+    let described = names.into_iter().filter(|name| options.key(name));
     let described = described.filter_map(|name| {
         let computed = derived.iter().find(|layer| layer.name == name);
         let mut chain = computed.map_or_else(|| layers.chain(&name), |it| vec![it.clone()]);
@@ -324,11 +326,11 @@ fn broker_configs(
         }
         let value = chain.first().map(|layer| layer.value.clone());
         let setting = match catalogue::broker(&name) {
-            Some(setting) => Described {
+            Some(setting) => SettingAttributes {
                 read_only: setting.row.change == Change::ReadOnly || setting.row.alias_of.is_some(),
-                ..Described::of(setting, wants)
+                ..SettingAttributes::of(setting, options)
             },
-            None => Described {
+            None => SettingAttributes {
                 kind: layers.kind_of(&name),
                 read_only: true,
                 documentation: layers
@@ -338,15 +340,15 @@ fn broker_configs(
                 name,
             },
         };
-        Some(wants.described(setting, value, chain))
+        Some(options.config_entry(setting, value, chain))
     });
     Ok(described.collect())
 }
 
 /// Returns the broker's log levels by module.
-fn loggers(wants: &DescribeOptions<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn loggers(options: &DescribeOptions<'_>) -> Vec<DescribeConfigsResourceResult> {
     let loggers = logging::loggers().into_iter();
-    let requested = loggers.filter(|(name, _)| wants.key(name));
+    let requested = loggers.filter(|(name, _)| options.key(name));
     let described = requested.map(|(name, level)| DescribeConfigsResourceResult {
         name,
         value: Some(level),
@@ -366,13 +368,13 @@ fn named_configs(
     layers: &Layers,
     kind: NamedKind,
     name: &str,
-    wants: &DescribeOptions<'_>,
+    options: &DescribeOptions<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     if name.is_empty() {
         let message = "the resource has no name";
         return Err(Rejection::new(ErrorCode::InvalidRequest, message));
     }
-    let (known, own_source): (Vec<Setting>, _) = match kind {
+    let (settings, own_source): (Vec<Setting>, _) = match kind {
         NamedKind::Group => (catalogue::groups().collect(), ConfigSource::Group),
         _ => (
             catalogue::client_metrics().collect(),
@@ -384,9 +386,9 @@ fn named_configs(
         name: name.to_owned(),
     };
     let cluster = shard.metadata().cluster();
-    let own = cluster.named_configs(&owner);
-    let known = known.into_iter();
-    let requested = known.filter(|setting| wants.key(setting.row.name));
+    let overrides = cluster.named_configs(&owner);
+    let settings = settings.into_iter();
+    let requested = settings.filter(|setting| options.key(setting.row.name));
     let described = requested.map(|setting| {
         let row = setting.row;
         let default = row.defaults_from.first();
@@ -395,12 +397,12 @@ fn named_configs(
             let default = row.default.unwrap_or_default();
             chain.push(Layer::new(row.name, default, ConfigSource::Default));
         }
-        if let Some(own) = own.iter().find(|entry| entry.name == row.name) {
-            chain.insert(0, Layer::new(row.name, &own.value, own_source));
+        if let Some(overrides) = overrides.iter().find(|entry| entry.name == row.name) {
+            chain.insert(0, Layer::new(row.name, &overrides.value, own_source));
         }
         let value = chain.first().map(|layer| layer.value.clone());
         let value = value.or_else(|| row.default.map(str::to_owned));
-        wants.described(Described::of(setting, wants), value, chain)
+        options.config_entry(SettingAttributes::of(setting, options), value, chain)
     });
     Ok(described.collect())
 }
@@ -448,7 +450,7 @@ pub(crate) async fn list_config_resources(
 }
 
 fn names_of(cluster: &Cluster, kind: ResourceType) -> Box<dyn Iterator<Item = String> + '_> {
-    let named = |kind| {
+    let owner_names = |kind| {
         let owners = cluster
             .named_owners()
             .filter(move |owner| owner.kind == kind);
@@ -459,7 +461,7 @@ fn names_of(cluster: &Cluster, kind: ResourceType) -> Box<dyn Iterator<Item = St
         ResourceType::Broker | ResourceType::BrokerLogger => {
             Box::new(cluster.brokers().map(|broker| broker.id.to_string()))
         }
-        ResourceType::ClientMetrics => named(NamedKind::ClientMetrics),
-        ResourceType::Group => named(NamedKind::Group),
+        ResourceType::ClientMetrics => owner_names(NamedKind::ClientMetrics),
+        ResourceType::Group => owner_names(NamedKind::Group),
     }
 }

@@ -97,7 +97,7 @@ pub(crate) async fn describe_tokens(
         .map(|owners| owners.into_iter().flat_map(user_name).collect());
     match run(shard, context, async |admin| admin.list(users).await).await {
         Ok(tokens) => DescribeDelegationTokenResponse {
-            tokens: tokens.into_iter().map(described).collect(),
+            tokens: tokens.into_iter().map(token_to_wire).collect(),
             ..Default::default()
         },
         Err(error_code) => DescribeDelegationTokenResponse {
@@ -131,7 +131,7 @@ fn user_name(principal: TokenPrincipal) -> Result<String, Rejection> {
     }
 }
 
-fn described(IssuedToken { token, hmac }: IssuedToken) -> DescribedDelegationToken {
+fn token_to_wire(IssuedToken { token, hmac }: IssuedToken) -> DescribedDelegationToken {
     let renewers = token.renewers.iter().map(|name| TokenPrincipal {
         principal_type: USER.to_owned(),
         principal_name: name.clone(),

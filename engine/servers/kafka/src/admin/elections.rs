@@ -46,7 +46,7 @@ pub(crate) async fn elect_leaders(
     };
     let names_all = request.topic_partitions.is_none();
     let requested = match request.topic_partitions {
-        Some(topics) => named(shard, topics).await,
+        Some(topics) => requested_partitions(shard, topics).await,
         None => needed(shard, kind).await,
     };
     let logs: Vec<LogId> = requested
@@ -90,19 +90,22 @@ pub(crate) async fn elect_leaders(
     }
 }
 
-async fn named(shard: &Shard, topics: Vec<ElectLeadersTopicPartitions>) -> Vec<PartitionElection> {
+async fn requested_partitions(
+    shard: &Shard,
+    topics: Vec<ElectLeadersTopicPartitions>,
+) -> Vec<PartitionElection> {
     let (mut requested, mut pace) = (Vec::new(), shard.pace());
     for topic in topics {
         pace.steps(1 + topic.partitions.len()).await;
-        let named = names::find(shard, TopicRef::Name(&topic.topic));
+        let resolved = names::find(shard, TopicRef::Name(&topic.topic));
         requested.extend(topic.partitions.iter().map(|index| {
             PartitionElection {
                 topic: topic.topic.clone(),
                 partition: *index,
-                log: named
+                log: resolved
                     .as_ref()
                     .map_err(Clone::clone)
-                    .and_then(|named| named.partition(*index)),
+                    .and_then(|resolved| resolved.partition(*index)),
             }
         }));
     }

@@ -135,7 +135,7 @@ pub(crate) async fn update_features(
         let cluster = shard.metadata().cluster();
         let updates = request.feature_updates.iter();
         updates
-            .map(|update| requested(&cluster, update).map(drop))
+            .map(|update| requested_change(&cluster, update).map(drop))
             .collect()
     };
     let is_legal = results.iter().all(Result::is_ok);
@@ -170,7 +170,7 @@ async fn set(
     context: &RequestContext,
     update: &FeatureUpdateKey,
 ) -> Result<(), Rejection> {
-    let requested = requested(&shard.metadata().cluster(), update)?;
+    let requested = requested_change(&shard.metadata().cluster(), update)?;
     let caller = context.caller();
     match requested {
         Finalization::Unchanged => Ok(()),
@@ -191,7 +191,10 @@ enum Finalization {
     TransactionVersion(u8),
 }
 
-fn requested(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalization, Rejection> {
+fn requested_change(
+    cluster: &Cluster,
+    update: &FeatureUpdateKey,
+) -> Result<Finalization, Rejection> {
     if update.feature == METADATA_VERSION {
         let message = format!(
             "`{METADATA_VERSION}` is always {METADATA_RELEASE}; the cluster's feature level is `{FEATURE}`"
@@ -214,7 +217,7 @@ fn requested(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalizatio
         return check_group_features(cluster).map(|()| Finalization::Unchanged);
     }
     if update.feature != TRANSACTION_VERSION {
-        return wanted_level(cluster, update).map(Finalization::FeatureLevel);
+        return target_level(cluster, update).map(Finalization::FeatureLevel);
     }
     let level = u8::try_from(update.max_version_level).ok();
     let level = level.filter(|level| *level <= LAST_TRANSACTION_VERSION);
@@ -228,7 +231,7 @@ fn requested(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<Finalizatio
 }
 
 /// Returns the requested level, if the cluster supports it.
-fn wanted_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Rejection> {
+fn target_level(cluster: &Cluster, update: &FeatureUpdateKey) -> Result<u16, Rejection> {
     if update.feature != FEATURE {
         let message = format!(
             "`{}` is not a feature of this cluster; the features are `{FEATURE}`, `{METADATA_VERSION}`, `share.version`, `streams.version` and `{TRANSACTION_VERSION}`",
@@ -255,12 +258,12 @@ mod tests {
 
     fn cluster() -> Cluster {
         let mut cluster = Cluster::default();
-        let found = Command::CreateCluster {
+        let create = Command::CreateCluster {
             cluster: ClusterId([1; 16]),
             level: 2,
         };
         cluster
-            .apply(Index(3), &found)
+            .apply(Index(3), &create)
             .expect("the first command founds");
         cluster
     }
@@ -273,7 +276,7 @@ mod tests {
                 max_version_level,
                 ..FeatureUpdateKey::default()
             };
-            wanted_level(&cluster(), &update).map_err(|rejection| rejection.code)
+            target_level(&cluster(), &update).map_err(|rejection| rejection.code)
         };
         assert_eq!(requested(FEATURE, 3), Ok(3));
         assert_eq!(requested(FEATURE, 1), Err(ErrorCode::FeatureUpdateFailed));
@@ -297,7 +300,7 @@ mod tests {
                 max_version_level,
                 ..FeatureUpdateKey::default()
             };
-            requested(&cluster(), &update).map_err(|rejection| rejection.code)
+            requested_change(&cluster(), &update).map_err(|rejection| rejection.code)
         };
         assert_eq!(update(25), Ok(Finalization::Unchanged));
         assert_eq!(update(26), Err(ErrorCode::InvalidUpdateVersion));

@@ -63,11 +63,11 @@ pub(crate) async fn alter_replica_log_dirs(
     for dir in request.dirs {
         for topic in &dir.topics {
             pace.step().await;
-            let known = names::find(shard, TopicRef::Name(&topic.name));
+            let resolved = names::find(shard, TopicRef::Name(&topic.name));
             let mut result = topic_result(topic, ErrorCode::None);
             for partition in &mut result.partitions {
                 pace.step().await;
-                let log = known
+                let log = resolved
                     .as_ref()
                     .ok()
                     .and_then(|it| it.partition(partition.partition_index).ok());
@@ -115,38 +115,39 @@ type PartitionsByTopic = BTreeMap<Arc<str>, BTreeSet<LogId>>;
 /// Returns the requested partitions that have a replica on this broker.
 async fn requested(shard: &Shard, request: &DescribeLogDirsRequest) -> PartitionsByTopic {
     let cluster = shard.metadata().cluster().clone();
-    let (mut wanted, mut pace) = (PartitionsByTopic::new(), shard.pace());
+    let (mut selected, mut pace) = (PartitionsByTopic::new(), shard.pace());
     let mut add = |topic: &ClusterTopic, partition: u32| {
         let log = LogId {
             topic: topic.id,
             partition: PartitionId(partition),
         };
         if partition < partition_count(topic) && shard.metadata().is_held(log) {
-            let logs = wanted.entry(Arc::clone(&topic.name)).or_default();
+            let logs = selected.entry(Arc::clone(&topic.name)).or_default();
             logs.insert(log);
         }
     };
     match &request.topics {
         None => {
             for topic in cluster.topics() {
-                let all = 0..partition_count(topic);
-                pace.for_each(all, |partition| add(topic, partition)).await;
+                let all_partitions = 0..partition_count(topic);
+                pace.for_each(all_partitions, |partition| add(topic, partition))
+                    .await;
             }
         }
         Some(topics) => {
             for requested in topics {
                 pace.step().await;
-                let Some(topic) = cluster.topic_named(&requested.topic) else {
+                let Some(topic) = cluster.topic_by_name(&requested.topic) else {
                     continue;
                 };
-                let named = requested.partitions.iter();
-                let named = named.filter_map(|index| u32::try_from(*index).ok());
-                pace.for_each(named, |partition| add(topic, partition))
+                let indexes = requested.partitions.iter();
+                let indexes = indexes.filter_map(|index| u32::try_from(*index).ok());
+                pace.for_each(indexes, |partition| add(topic, partition))
                     .await;
             }
         }
     }
-    wanted
+    selected
 }
 
 /// Describes one directory. `replicas` is ordered by topic.

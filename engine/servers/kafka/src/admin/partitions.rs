@@ -18,7 +18,7 @@ use crate::context::RequestContext;
 use crate::distinct::distinct;
 
 /// The first version whose clients understand the error for exceeding `controller_mutation_rate`.
-const KNOWS_QUOTA: i16 = 3;
+const FIRST_WITH_QUOTA_ERROR: i16 = 3;
 
 /// Handles CreatePartitions.
 pub(crate) async fn create_partitions(
@@ -33,7 +33,7 @@ pub(crate) async fn create_partitions(
                 ErrorCode::InvalidRequest,
                 "the topic is in the request twice",
             )),
-            false => grow(shard, context, topic, request.validate_only).await,
+            false => add_partitions(shard, context, topic, request.validate_only).await,
         };
         let (error_code, error_message) = code_and_message(result);
         CreatePartitionsTopicResult {
@@ -51,7 +51,7 @@ pub(crate) async fn create_partitions(
     }
 }
 
-async fn grow(
+async fn add_partitions(
     shard: &Shard,
     context: &RequestContext,
     topic: &CreatePartitionsTopic,
@@ -61,19 +61,30 @@ async fn grow(
     let chosen = chosen.map(|chosen| assignments(chosen.iter().map(|a| &a.broker_ids[..])));
     let caller = context.caller();
     let total = u32::try_from(topic.count).unwrap_or(0);
-    let intent = Intent::of(validate_only);
+    let intent = Intent::from_validate_only(validate_only);
     match chosen.transpose() {
         Ok(chosen) => {
             let present = names::find(shard, TopicRef::Name(&topic.name));
-            let present = present.map_or(0, |known| known.partitions);
-            context.admit_change(intent, KNOWS_QUOTA)?;
-            topics::grow(shard, &caller, &topic.name, total, chosen, intent).await?;
-            context.has_changed(intent, KNOWS_QUOTA, total.saturating_sub(present));
+            let present = present.map_or(0, |existing| existing.partitions);
+            context.admit_mutation(intent, FIRST_WITH_QUOTA_ERROR)?;
+            topics::add_partitions(shard, &caller, &topic.name, total, chosen, intent).await?;
+            context.record_mutations(
+                intent,
+                FIRST_WITH_QUOTA_ERROR,
+                total.saturating_sub(present),
+            );
             Ok(())
         }
         // An unknown topic or an invalid partition count takes precedence over this error.
-        Err(rejection) => topics::grow(shard, &caller, &topic.name, total, None, Intent::Rehearse)
-            .await
-            .and(Err(rejection)),
+        Err(rejection) => topics::add_partitions(
+            shard,
+            &caller,
+            &topic.name,
+            total,
+            None,
+            Intent::ValidateOnly,
+        )
+        .await
+        .and(Err(rejection)),
     }
 }

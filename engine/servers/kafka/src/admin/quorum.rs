@@ -29,8 +29,8 @@ pub(crate) async fn describe_quorum(
     context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    if !is_about_metadata(&request) {
-        return unknown(request);
+    if !is_for_metadata_log(&request) {
+        return unknown_partition_response(request);
     }
     let report = match cluster::quorum(shard, &context.caller()).await {
         Ok(report) => report,
@@ -69,7 +69,7 @@ pub(crate) async fn describe_quorum(
     }
 }
 
-fn is_about_metadata(request: &DescribeQuorumRequest) -> bool {
+fn is_for_metadata_log(request: &DescribeQuorumRequest) -> bool {
     let [topic] = &request.topics[..] else {
         return false;
     };
@@ -80,7 +80,7 @@ fn is_about_metadata(request: &DescribeQuorumRequest) -> bool {
 }
 
 /// Builds the error response for any other partition: only the metadata has a quorum.
-fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+fn unknown_partition_response(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let topics = request.topics.into_iter();
     let topics = topics.map(|topic| DescribeQuorumResponseTopic {
         topic_name: topic.topic_name,
@@ -175,7 +175,7 @@ pub(crate) async fn unregister_broker(
     context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
-    let unregistered = match u32::try_from(request.broker_id) {
+    let result = match u32::try_from(request.broker_id) {
         Ok(id) => {
             let caller = context.caller();
             cluster::unregister(shard, &caller, BrokerId(id)).await
@@ -185,7 +185,7 @@ pub(crate) async fn unregister_broker(
             format!("no broker has the id {}", request.broker_id),
         )),
     };
-    let (error_code, error_message) = code_and_message(unregistered);
+    let (error_code, error_message) = code_and_message(result);
     UnregisterBrokerResponse {
         error_code,
         error_message,

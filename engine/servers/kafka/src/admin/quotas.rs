@@ -20,7 +20,7 @@ pub(crate) async fn describe_client_quotas(
     context: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    let found = QuotaFilter::of(&request)
+    let found = QuotaFilter::from_request(&request)
         .and_then(|filter| quotas::find(shard, &context.caller(), &filter));
     let found = match found {
         Ok(found) => found,
@@ -56,16 +56,16 @@ pub(crate) async fn alter_client_quotas(
     context: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
-    let intent = Intent::of(request.validate_only);
+    let intent = Intent::from_validate_only(request.validate_only);
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
-        let altered = match altered_quotas(&entry) {
+        let result = match altered_quotas(&entry) {
             Ok((entity, changes)) => {
                 quotas::alter(shard, &context.caller(), entity, changes, intent).await
             }
             Err(rejection) => Err(rejection),
         };
-        let (error_code, error_message) = code_and_message(altered);
+        let (error_code, error_message) = code_and_message(result);
         entries.push(AlterQuotaResult {
             error_code,
             error_message,

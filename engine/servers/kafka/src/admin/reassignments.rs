@@ -35,13 +35,13 @@ pub(crate) async fn alter_partition_reassignments(
     let may_resize = request.allow_replication_factor_change;
     let mut pace = shard.pace();
     let with_name = |topic: ReassignableTopic| {
-        let named = names::find(shard, TopicRef::Name(&topic.name));
-        (topic, named)
+        let resolved = names::find(shard, TopicRef::Name(&topic.name));
+        (topic, resolved)
     };
     let topics = pace.map(request.topics, with_name).await;
-    let changes = topics.iter().flat_map(|(topic, named)| {
+    let changes = topics.iter().flat_map(|(topic, resolved)| {
         let partitions = topic.partitions.iter();
-        partitions.map(move |partition| reassign(shard, context, named, partition, may_resize))
+        partitions.map(move |partition| reassign(shard, context, resolved, partition, may_resize))
     });
     let (mut changes, mut results) = (changes.peekable(), Vec::new());
     while changes.peek().is_some() {
@@ -83,23 +83,23 @@ pub(crate) async fn alter_partition_reassignments(
 async fn reassign(
     shard: &Shard,
     context: &RequestContext,
-    named: &Result<ResolvedTopic, Rejection>,
+    resolved: &Result<ResolvedTopic, Rejection>,
     partition: &ReassignablePartition,
     may_resize: bool,
 ) -> Result<(), Rejection> {
-    let named = named.as_ref().map_err(Clone::clone)?;
-    let log = named.partition(partition.partition_index)?;
+    let resolved = resolved.as_ref().map_err(Clone::clone)?;
+    let log = resolved.partition(partition.partition_index)?;
     let target = partition.replicas.as_deref();
     let target = assignments(target.into_iter())?.pop();
     if let Some(target) = target.as_deref().filter(|_| !may_resize) {
-        check_size(&shard.metadata().partition(log)?, target)?;
+        check_replication_factor(&shard.metadata().partition(log)?, target)?;
     }
     cluster::reassign(shard, &context.caller(), log, target).await
 }
 
 /// Rejects a change of the replication factor. Replicas being added by an ongoing reassignment are
 /// not counted.
-fn check_size(partition: &Partition, target: &[BrokerId]) -> Result<(), Rejection> {
+fn check_replication_factor(partition: &Partition, target: &[BrokerId]) -> Result<(), Rejection> {
     let present = partition.replicas.len() - partition.adding.len();
     match target.len() == present {
         true => Ok(()),
@@ -131,9 +131,9 @@ pub(crate) async fn list_partition_reassignments(
         }
         Some(requested) => {
             for requested in requested {
-                let topic = cluster.topic_named(&requested.name);
-                let which: BTreeSet<i32> = requested.partition_indexes.iter().copied().collect();
-                topics.extend(topic.and_then(|topic| ongoing(topic, Some(&which))));
+                let topic = cluster.topic_by_name(&requested.name);
+                let indexes: BTreeSet<i32> = requested.partition_indexes.iter().copied().collect();
+                topics.extend(topic.and_then(|topic| ongoing(topic, Some(&indexes))));
                 pace.steps(topic.map_or(1, |it| it.partitions.len())).await;
             }
         }
@@ -147,11 +147,11 @@ pub(crate) async fn list_partition_reassignments(
 
 fn ongoing(
     topic: &ClusterTopic,
-    which: Option<&BTreeSet<i32>>,
+    indexes: Option<&BTreeSet<i32>>,
 ) -> Option<OngoingTopicReassignment> {
     let partitions = (0..).zip(&topic.partitions);
     let partitions = partitions.filter(|(index, partition)| {
-        partition.is_reassigning() && which.is_none_or(|which| which.contains(index))
+        partition.is_reassigning() && indexes.is_none_or(|indexes| indexes.contains(index))
     });
     let partitions: Vec<_> = partitions
         .map(
@@ -182,8 +182,9 @@ mod tests {
             removing: ids(&[1]),
             ..Partition::default()
         };
-        assert!(check_size(&moving, &ids(&[3, 2])).is_ok());
-        let rejected = check_size(&moving, &ids(&[3, 2, 1])).map_err(|rejection| rejection.code);
+        assert!(check_replication_factor(&moving, &ids(&[3, 2])).is_ok());
+        let rejected =
+            check_replication_factor(&moving, &ids(&[3, 2, 1])).map_err(|rejection| rejection.code);
         assert_eq!(rejected, Err(ErrorCode::InvalidReplicationFactor));
     }
 }

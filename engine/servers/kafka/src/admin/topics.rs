@@ -26,8 +26,8 @@ use crate::context::RequestContext;
 use crate::distinct::distinct;
 
 /// The first versions whose clients understand the error for exceeding `controller_mutation_rate`.
-const CREATE_KNOWS_QUOTA: i16 = 6;
-const DELETE_KNOWS_QUOTA: i16 = 5;
+const FIRST_CREATE_WITH_QUOTA_ERROR: i16 = 6;
+const FIRST_DELETE_WITH_QUOTA_ERROR: i16 = 5;
 
 /// The first version of CreateTopics whose response has the settings of each topic.
 const FIRST_WITH_SETTINGS: i16 = 5;
@@ -92,7 +92,7 @@ async fn create(
     let settings = settings_of(topic);
     let prepared = settings.and_then(|settings| Ok((placement_of(topic)?, settings)));
     let (placement, settings) =
-        prepared.map_err(|rejection| topics::name_first(shard, &topic.name, rejection))?;
+        prepared.map_err(|rejection| topics::prefer_name_error(shard, &topic.name, rejection))?;
     let is_override: HashSet<String> = settings.iter().map(|(name, _)| name.clone()).collect();
     let name = topic.name.clone();
     let requested = NewTopic {
@@ -100,10 +100,10 @@ async fn create(
         placement,
         settings,
     };
-    let intent = Intent::of(validate_only);
-    context.admit_change(intent, CREATE_KNOWS_QUOTA)?;
+    let intent = Intent::from_validate_only(validate_only);
+    context.admit_mutation(intent, FIRST_CREATE_WITH_QUOTA_ERROR)?;
     let created = topics::create(shard, &caller, requested, intent).await?;
-    context.has_changed(intent, CREATE_KNOWS_QUOTA, created.partitions);
+    context.record_mutations(intent, FIRST_CREATE_WITH_QUOTA_ERROR, created.partitions);
     let includes_settings = caller.can(Operation::DescribeConfigs, Resource::topic(&topic.name));
     let is_override = |name: &str| is_override.contains(name);
     let configs = layers.map(|layers| topic_entries(layers, &created.settings, is_override));
@@ -159,7 +159,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Rejection> {
         let mut chosen: Vec<_> = topic.assignments.iter().collect();
         chosen.sort_unstable_by_key(|a| a.partition_index);
         let chosen = assignments(chosen.into_iter().map(|a| &a.broker_ids[..]))?;
-        return Ok(Placement::Chosen(chosen));
+        return Ok(Placement::Explicit(chosen));
     }
     let replication = match i32::from(topic.replication_factor) {
         BROKER_DEFAULT => None,
@@ -185,7 +185,7 @@ fn placement_of(topic: &CreatableTopic) -> Result<Placement, Rejection> {
             })?)
         }
     };
-    Ok(Placement::Counted {
+    Ok(Placement::Automatic {
         partitions,
         replication,
     })
@@ -211,23 +211,25 @@ pub(crate) async fn delete_topics(
     context: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let named = request
+    let by_name = request
         .topic_names
         .into_iter()
         .map(|name| DeleteTopicState {
             name: Some(name),
             ..DeleteTopicState::default()
         });
-    let wanted: Vec<DeleteTopicState> = named.chain(request.topics).collect();
+    let targets: Vec<DeleteTopicState> = by_name.chain(request.topics).collect();
     // A topic given once by name and once by id is also a duplicate.
     let key_of = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
-    let meant = |topic: &DeleteTopicState| {
-        let known = topic_ref(topic).and_then(|requested| names::find(shard, requested));
-        known.map(|known| known.id).map_err(|_| key_of(topic))
+    let topic_key = |topic: &DeleteTopicState| {
+        let resolved = topic_ref(topic).and_then(|requested| names::find(shard, requested));
+        resolved
+            .map(|resolved| resolved.id)
+            .map_err(|_| key_of(topic))
     };
-    let duplicates = duplicates(wanted.iter().map(meant));
+    let duplicates = duplicates(targets.iter().map(topic_key));
     let result = async |topic: DeleteTopicState, partitions: u32| {
-        let result = match duplicates.contains(&meant(&topic)) {
+        let result = match duplicates.contains(&topic_key(&topic)) {
             true => Err(Rejection::new(
                 ErrorCode::InvalidRequest,
                 "the topic is in the request twice",
@@ -249,9 +251,9 @@ pub(crate) async fn delete_topics(
             error_message,
         }
     };
-    let changes = distinct(wanted, key_of).map(|topic| {
-        let known = topic_ref(&topic).and_then(|requested| names::find(shard, requested));
-        let partitions = known.map_or(1, |known| known.partitions);
+    let changes = distinct(targets, key_of).map(|topic| {
+        let resolved = topic_ref(&topic).and_then(|requested| names::find(shard, requested));
+        let partitions = resolved.map_or(1, |resolved| resolved.partitions);
         (partitions, result(topic, partitions))
     });
     let responses = in_batches(changes, topics_per_batch(context)).await;
@@ -267,9 +269,9 @@ async fn delete(
     topic_ref: TopicRef<'_>,
     partitions: u32,
 ) -> Result<(String, TopicId), Rejection> {
-    context.admit_change(Intent::Make, DELETE_KNOWS_QUOTA)?;
+    context.admit_mutation(Intent::Apply, FIRST_DELETE_WITH_QUOTA_ERROR)?;
     let deleted = topics::delete(shard, &context.caller(), topic_ref).await?;
-    context.has_changed(Intent::Make, DELETE_KNOWS_QUOTA, partitions);
+    context.record_mutations(Intent::Apply, FIRST_DELETE_WITH_QUOTA_ERROR, partitions);
     Ok(deleted)
 }
 

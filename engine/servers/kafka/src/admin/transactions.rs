@@ -125,15 +125,15 @@ pub(crate) fn authorize_describe_transactions(
     caller: &Caller<'_>,
     request: &mut DescribeTransactionsRequest,
 ) -> Verdict {
-    let denied = guard::take(&mut request.transactional_ids, |id| {
+    let denied = guard::take_denied(&mut request.transactional_ids, |id| {
         caller.has_permission(Operation::Describe, Resource::transactional_id(id))
     });
-    let transaction_states = guard::each(denied, |transactional_id| DescribedTransaction {
+    let transaction_states = guard::map_items(denied, |transactional_id| DescribedTransaction {
         error_code: ErrorCode::TransactionalIdAuthorizationFailed as i16,
         transactional_id,
         ..Default::default()
     });
-    guard::withhold(DescribeTransactionsResponse {
+    guard::allow_partially(DescribeTransactionsResponse {
         transaction_states,
         ..Default::default()
     })

@@ -26,12 +26,12 @@ pub(crate) async fn describe_users(
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let caller = context.caller();
-    let named = request.users.unwrap_or_default();
-    let named: Vec<String> = named.into_iter().map(|user| user.name).collect();
-    let duplicates = duplicates(named.iter().cloned());
-    let names = match named.is_empty() {
+    let requested = request.users.unwrap_or_default();
+    let requested: Vec<String> = requested.into_iter().map(|user| user.name).collect();
+    let duplicates = duplicates(requested.iter().cloned());
+    let names = match requested.is_empty() {
         true => users::names(shard, &caller),
-        false => Ok(distinct(named, String::clone).collect()),
+        false => Ok(distinct(requested, String::clone).collect()),
     };
     let names = match names {
         Ok(names) => names,
@@ -84,11 +84,11 @@ pub(crate) async fn alter_users(
 ) -> AlterUserScramCredentialsResponse {
     let mut results = Vec::new();
     for (user, changes) in validate(&request) {
-        let altered = match changes {
+        let result = match changes {
             Ok(changes) => users::alter(shard, &context.caller(), &user, changes).await,
             Err(rejection) => Err(rejection),
         };
-        let (error_code, error_message) = code_and_message(altered);
+        let (error_code, error_message) = code_and_message(result);
         results.push(AlterUserScramCredentialsResult {
             user,
             error_code,

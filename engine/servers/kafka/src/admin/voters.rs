@@ -94,9 +94,9 @@ fn identify(
     voter: i32,
     directory: TopicId,
 ) -> Result<BrokerId, Rejection> {
-    let own = cluster_id(shard);
-    if cluster.is_some_and(|it| it != own) {
-        let message = format!("the id of this cluster is {own}");
+    let local_id = cluster_id(shard);
+    if cluster.is_some_and(|it| it != local_id) {
+        let message = format!("the id of this cluster is {local_id}");
         return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
     }
     match u32::try_from(voter) {

@@ -15,45 +15,46 @@ use super::{NO_BROKER, node_id, signed_id};
 use crate::context::RequestContext;
 
 /// A broker with its address for Kafka clients.
-pub(crate) struct KnownBroker {
+pub(crate) struct BrokerAddress {
     pub id: i32,
     pub host: String,
     pub port: i32,
     pub rack: Option<String>,
     pub(crate) is_fenced: bool,
-    pub(crate) has_just_gone: bool,
+    pub(crate) is_recently_fenced: bool,
 }
 
 /// Returns the unfenced brokers and this broker.
-pub(crate) fn living_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
-    let mut brokers = known_brokers(shard, context);
+pub(crate) fn live_brokers(shard: &Shard, context: &RequestContext) -> Vec<BrokerAddress> {
+    let mut brokers = registered_brokers(shard, context);
     brokers.retain(|broker| !broker.is_fenced || broker.id == node_id(shard));
     brokers
 }
 
-/// Like `living_brokers`, but includes recently fenced brokers: see [`millrace_shard::shard::presence`].
-pub(crate) fn listed_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
-    let mut brokers = known_brokers(shard, context);
-    brokers
-        .retain(|broker| !broker.is_fenced || broker.has_just_gone || broker.id == node_id(shard));
+/// Like `live_brokers`, but includes recently fenced brokers: see [`millrace_shard::shard::presence`].
+pub(crate) fn listed_brokers(shard: &Shard, context: &RequestContext) -> Vec<BrokerAddress> {
+    let mut brokers = registered_brokers(shard, context);
+    brokers.retain(|broker| {
+        !broker.is_fenced || broker.is_recently_fenced || broker.id == node_id(shard)
+    });
     brokers
 }
 
 /// Returns every registered broker that has the request's listener.
-pub(crate) fn known_brokers(shard: &Shard, context: &RequestContext) -> Vec<KnownBroker> {
+pub(crate) fn registered_brokers(shard: &Shard, context: &RequestContext) -> Vec<BrokerAddress> {
     let cluster = shard.metadata().cluster();
-    let known = |broker: &Broker| {
+    let with_address = |broker: &Broker| {
         let (host, port) = address_of(shard, context, broker.id)?;
-        Some(KnownBroker {
+        Some(BrokerAddress {
             id: signed_id(Some(broker.id)),
             host,
             port,
             rack: broker.rack.clone(),
             is_fenced: broker.state == BrokerState::Fenced,
-            has_just_gone: shard.presence().was_recently_fenced(broker.id),
+            is_recently_fenced: shard.presence().was_recently_fenced(broker.id),
         })
     };
-    cluster.brokers().filter_map(known).collect()
+    cluster.brokers().filter_map(with_address).collect()
 }
 
 /// Returns a broker's address on the request's listener, if it has that listener.
@@ -99,14 +100,14 @@ fn own_address(shard: &Shard, context: &RequestContext) -> (String, i32) {
         return registered;
     }
     // Prefer the TLS server name: certificates rarely contain IP addresses.
-    match &context.called {
+    match &context.server_name {
         Some(name) => (name.to_string(), port),
-        None => (reached_host(context.local), port),
+        None => (canonical_host(context.local), port),
     }
 }
 
 /// Returns the IP address as text. An IPv4-mapped IPv6 address is converted to IPv4.
-fn reached_host(local: SocketAddr) -> String {
+fn canonical_host(local: SocketAddr) -> String {
     local.ip().to_canonical().to_string()
 }
 
@@ -124,12 +125,12 @@ pub(crate) struct PartitionFields<'a> {
 impl WithoutListener {
     pub(crate) fn of(shard: &Shard, context: &RequestContext) -> Self {
         let cluster = shard.metadata().cluster();
-        let lacks = |broker: &&Broker| {
+        let lacks_listener = |broker: &&Broker| {
             broker.id != shard.broker()
                 && kafka_endpoint(broker, context.listener.endpoint()).is_none()
         };
-        let lacking = cluster.brokers().filter(lacks);
-        Self(lacking.map(|broker| signed_id(Some(broker.id))).collect())
+        let brokers = cluster.brokers().filter(lacks_listener);
+        Self(brokers.map(|broker| signed_id(Some(broker.id))).collect())
     }
 
     pub(crate) fn contains(&self, broker: BrokerId) -> bool {
@@ -137,7 +138,7 @@ impl WithoutListener {
     }
 
     /// Reports the replicas on these brokers as offline, and replaces such a leader with `error`.
-    pub(crate) fn hide(&self, partition: PartitionFields<'_>, error: ErrorCode) {
+    pub(crate) fn mark_offline(&self, partition: PartitionFields<'_>, error: ErrorCode) {
         if self.0.is_empty() {
             return;
         }
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_client_receives_the_address_that_it_connected_to() {
-        let host_for = |local: &str| reached_host(local.parse().unwrap());
+        let host_for = |local: &str| canonical_host(local.parse().unwrap());
         assert_eq!(host_for("10.0.0.1:9092"), "10.0.0.1");
         assert_eq!(host_for("[::ffff:10.0.0.1]:1"), "10.0.0.1");
         assert_eq!(host_for("[::1]:9092"), "::1");

@@ -7,7 +7,7 @@ use millrace_kafka::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use millrace_model::{ErrorCode, LogId, TopicId, is_internal_topic};
-use millrace_operations::operations::names::{KAFKA_METADATA, is_legal};
+use millrace_operations::operations::names::{KAFKA_METADATA, is_valid_name};
 use millrace_operations::operations::topics::{self, NewTopic};
 use millrace_operations::operations::{Caller, Intent};
 use millrace_replication::cluster::{Cluster, ClusterTopic, Operation, Partition};
@@ -47,18 +47,18 @@ pub(crate) async fn metadata(
         // Version 0 has no null: an empty list means all topics.
         Some(topics) => topics.is_empty() && context.version == 0,
     };
-    let _turn;
+    let _permit;
     let topics = if requests_all {
-        _turn = shard
+        _permit = shard
             .service::<KafkaShard>()
             .listings()
-            .turn_of(ApiKey::Metadata)
+            .permit_for(ApiKey::Metadata)
             .await;
-        all(shard, &caller).await
+        all_topics(shard, &caller).await
     } else {
         let may_create = shard.config().auto_create_topics && request.allow_auto_topic_creation;
         let requested = request.topics.unwrap_or_default();
-        named(shard, context, requested, may_create).await
+        requested_topics(shard, context, requested, may_create).await
     };
     let without_listener = WithoutListener::of(shard, context);
     let for_caller = |mut topic: MetadataResponseTopic| {
@@ -107,11 +107,11 @@ fn hide_brokers(brokers: &WithoutListener, version: i16, topic: &mut MetadataRes
             replicas: &partition.replica_nodes,
             offline: &mut partition.offline_replicas,
         };
-        brokers.hide(fields, error);
+        brokers.mark_offline(fields, error);
     }
 }
 
-async fn all(shard: &Shard, caller: &Caller<'_>) -> Vec<MetadataResponseTopic> {
+async fn all_topics(shard: &Shard, caller: &Caller<'_>) -> Vec<MetadataResponseTopic> {
     let cluster = shard.metadata().cluster().clone();
     let (mut topics, mut pace) = (Vec::new(), shard.pace());
     for topic in cluster.topics() {
@@ -123,7 +123,7 @@ async fn all(shard: &Shard, caller: &Caller<'_>) -> Vec<MetadataResponseTopic> {
     topics
 }
 
-async fn named(
+async fn requested_topics(
     shard: &Rc<Shard>,
     context: &RequestContext,
     requested: Vec<MetadataRequestTopic>,
@@ -173,24 +173,23 @@ async fn by_name(
     if !may_describe(&context.caller(), &name) {
         return rejected(name, ErrorCode::TopicAuthorizationFailed);
     }
-    if let Some(topic) = known(shard, &name) {
+    if let Some(topic) = describe_existing(shard, &name) {
         return topic;
     }
-    if !is_legal(&name) {
+    if !is_valid_name(&name) {
         return rejected(name, ErrorCode::InvalidTopicException);
     }
     if !may_create || is_internal_topic(&name) || name == KAFKA_METADATA {
         return rejected(name, ErrorCode::UnknownTopicOrPartition);
     }
-    let Some(left) = left_to_create.checked_sub(1) else {
+    let Some(remaining) = left_to_create.checked_sub(1) else {
         return rejected(name, ErrorCode::LeaderNotAvailable);
     };
-    *left_to_create = left;
+    *left_to_create = remaining;
     match create(shard, context, name.clone()).await {
         // Another client may have created the topic first.
-        Ok(()) | Err(ErrorCode::TopicAlreadyExists) => {
-            known(shard, &name).unwrap_or_else(|| rejected(name, ErrorCode::LeaderNotAvailable))
-        }
+        Ok(()) | Err(ErrorCode::TopicAlreadyExists) => describe_existing(shard, &name)
+            .unwrap_or_else(|| rejected(name, ErrorCode::LeaderNotAvailable)),
         // Names reserved for Kafka's controllers are reported as unknown topics.
         Err(ErrorCode::InvalidRequest) => rejected(name, ErrorCode::UnknownTopicOrPartition),
         Err(code) => rejected(name, code),
@@ -204,19 +203,19 @@ fn may_describe(caller: &Caller<'_>, topic: &str) -> bool {
 }
 
 async fn create(shard: &Shard, context: &RequestContext, name: String) -> Result<(), ErrorCode> {
-    let (caller, wanted) = (context.caller(), NewTopic::named(name));
+    let (caller, new_topic) = (context.caller(), NewTopic::with_defaults(name));
     // No version of this API has a quota error. Clients retry on this code.
-    let admitted = context.admit_change(Intent::Make, i16::MIN);
+    let admitted = context.admit_mutation(Intent::Apply, i16::MIN);
     admitted.map_err(|_| ErrorCode::LeaderNotAvailable)?;
-    let created = topics::create(shard, &caller, wanted, Intent::Make).await;
+    let created = topics::create(shard, &caller, new_topic, Intent::Apply).await;
     let created = created.map_err(|rejection| rejection.code)?;
-    context.has_changed(Intent::Make, i16::MIN, created.partitions);
+    context.record_mutations(Intent::Apply, i16::MIN, created.partitions);
     Ok(())
 }
 
-fn known(shard: &Shard, name: &str) -> Option<MetadataResponseTopic> {
+fn describe_existing(shard: &Shard, name: &str) -> Option<MetadataResponseTopic> {
     let cluster = shard.metadata().cluster();
-    let topic = cluster.topic_named(name)?;
+    let topic = cluster.topic_by_name(name)?;
     Some(describe(&cluster, topic))
 }
 

@@ -24,8 +24,8 @@ use super::context::RequestContext;
 use super::guard::{self, Verdict};
 use super::telemetry;
 pub(crate) use addresses::{
-    KnownBroker, PartitionFields, WithoutListener, address_of, known_brokers, listed_brokers,
-    living_brokers,
+    BrokerAddress, PartitionFields, WithoutListener, address_of, listed_brokers, live_brokers,
+    registered_brokers,
 };
 pub(super) use metadata::metadata;
 
@@ -67,7 +67,7 @@ pub(super) async fn api_versions(
     let cluster = shard.metadata().cluster();
     // Offer telemetry only if there is a subscription; otherwise clients would keep polling for
     // one.
-    let versions = match telemetry::is_wanted(&cluster) {
+    let versions = match telemetry::has_subscriptions(&cluster) {
         true => offered(|_| true),
         false => versions(),
     };
@@ -80,11 +80,11 @@ fn check_api_versions(
     version: i16,
     request: &ApiVersionsRequest,
 ) -> Result<(), ErrorCode> {
-    let named = [
+    let software = [
         &request.client_software_name,
         &request.client_software_version,
     ];
-    if version >= 3 && !named.into_iter().all(|name| is_software(name)) {
+    if version >= 3 && !software.into_iter().all(|name| is_software(name)) {
         return Err(ErrorCode::InvalidRequest);
     }
     match (&request.cluster_id, request.node_id) {
@@ -137,12 +137,12 @@ pub(crate) fn signed_ids(brokers: &[BrokerId]) -> Vec<i32> {
 
 /// Returns the replicas whose brokers are fenced or unregistered, or whose directory has failed.
 pub(crate) fn offline_replicas(cluster: &Cluster, log: LogId, partition: &Partition) -> Vec<i32> {
-    let is_there = |id: &BrokerId| {
+    let is_online = |id: &BrokerId| {
         let broker = cluster.broker(*id);
         broker.is_some_and(|broker| broker.state != BrokerState::Fenced)
     };
     let replicas = partition.replicas.iter();
-    let offline = replicas.filter(|id| !is_there(id) || cluster.is_offline(log, **id));
+    let offline = replicas.filter(|id| !is_online(id) || cluster.is_offline(log, **id));
     offline.map(|id| signed_id(Some(*id))).collect()
 }
 
@@ -169,11 +169,11 @@ pub(crate) fn controller_id(shard: &Shard) -> i32 {
 }
 
 /// The key types of FindCoordinator.
-const OF_GROUPS: i8 = 0;
-const OF_TRANSACTIONS: i8 = 1;
+const KEY_TYPE_GROUP: i8 = 0;
+const KEY_TYPE_TRANSACTION: i8 = 1;
 
 /// The first version that can look up several coordinators at once.
-const FIRST_WITH_MANY_KEYS: i16 = 4;
+const FIRST_WITH_BATCHED_KEYS: i16 = 4;
 
 /// Handles FindCoordinator. The coordinator of a group or transactional id is the leader of its
 /// coordinator partition. Share groups have no coordinator.
@@ -182,7 +182,7 @@ pub(super) async fn find_coordinator(
     context: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    if context.version >= FIRST_WITH_MANY_KEYS {
+    if context.version >= FIRST_WITH_BATCHED_KEYS {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         let mut pace = shard.pace();
         for key in request.coordinator_keys {
@@ -194,13 +194,13 @@ pub(super) async fn find_coordinator(
             ..Default::default()
         };
     }
-    let found = coordinator(shard, context, request.key_type, request.key).await;
+    let result = coordinator(shard, context, request.key_type, request.key).await;
     FindCoordinatorResponse {
-        error_code: found.error_code,
-        error_message: found.error_message,
-        node_id: found.node_id,
-        host: found.host,
-        port: found.port,
+        error_code: result.error_code,
+        error_message: result.error_message,
+        node_id: result.node_id,
+        host: result.host,
+        port: result.port,
         ..Default::default()
     }
 }
@@ -211,21 +211,21 @@ async fn coordinator(
     key_type: i8,
     key: String,
 ) -> Coordinator {
-    let found = match key_type {
-        OF_GROUPS => {
-            let found = Groups::of(shard).coordinator_of(&key).await;
-            at(shard, context, found)
+    let result = match key_type {
+        KEY_TYPE_GROUP => {
+            let result = Groups::of(shard).coordinator_of(&key).await;
+            at(shard, context, result)
         }
-        OF_TRANSACTIONS => {
-            let found = transactions::coordinator_of(shard, &context.caller(), &key).await;
-            at(shard, context, found)
+        KEY_TYPE_TRANSACTION => {
+            let result = transactions::coordinator_of(shard, &context.caller(), &key).await;
+            at(shard, context, result)
         }
         _ => Err(Rejection::new(
             ErrorCode::InvalidRequest,
             "only groups and transactions have coordinators here",
         )),
     };
-    match found {
+    match result {
         Ok((broker, (host, port))) => Coordinator {
             key,
             node_id: signed_id(Some(broker)),
@@ -248,9 +248,9 @@ async fn coordinator(
 fn at(
     shard: &Shard,
     context: &RequestContext,
-    found: Result<BrokerId, Rejection>,
+    result: Result<BrokerId, Rejection>,
 ) -> Result<(BrokerId, (String, i32)), Rejection> {
-    let broker = found.map_err(|rejection| {
+    let broker = result.map_err(|rejection| {
         Rejection::new(ErrorCode::CoordinatorNotAvailable, rejection.message)
     })?;
     let unknown = || {
@@ -271,8 +271,10 @@ pub(super) fn authorize_find_coordinator(
 ) -> Verdict {
     let kind = request.key_type;
     let may_find = |key: &str| match kind {
-        OF_GROUPS => caller.may(Operation::Describe, Resource::group(key)),
-        OF_TRANSACTIONS => caller.may(Operation::Describe, Resource::transactional_id(key)),
+        KEY_TYPE_GROUP => caller.authorize(Operation::Describe, Resource::group(key)),
+        KEY_TYPE_TRANSACTION => {
+            caller.authorize(Operation::Describe, Resource::transactional_id(key))
+        }
         _ => Ok(()),
     };
     if request.coordinator_keys.is_empty() {
@@ -309,7 +311,7 @@ pub(super) fn authorize_find_coordinator(
     // With no keys left, the request would look like an earlier version.
     match request.coordinator_keys.is_empty() {
         true => guard::reject(rejections),
-        false => guard::withhold(rejections),
+        false => guard::allow_partially(rejections),
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct ConnectionStats {
     software: Option<Arc<(String, String)>>,
     group: Option<String>,
     /// Bytes received and sent on previous shards.
-    elsewhere: (u64, u64),
+    previous_bytes: (u64, u64),
 }
 
 impl Default for ConnectionStats {
@@ -47,7 +47,7 @@ impl Default for ConnectionStats {
             client_id: None,
             software: None,
             group: None,
-            elsewhere: (0, 0),
+            previous_bytes: (0, 0),
         }
     }
 }
@@ -63,23 +63,23 @@ impl ConnectionStats {
         self.requests += 1;
         self.last = received_at;
         if self.client_id.is_none() {
-            self.client_id = client_id.map(short);
+            self.client_id = client_id.map(truncate);
         }
         match request {
             Request::ApiVersions(hello) if !hello.client_software_name.is_empty() => {
                 let (name, version) = (&hello.client_software_name, &hello.client_software_version);
-                self.software = Some(Arc::new((short(name), short(version))));
+                self.software = Some(Arc::new((truncate(name), truncate(version))));
             }
-            Request::JoinGroup(join) => self.speaks_for(&join.group_id),
-            Request::SyncGroup(sync) => self.speaks_for(&sync.group_id),
-            Request::Heartbeat(heartbeat) => self.speaks_for(&heartbeat.group_id),
+            Request::JoinGroup(join) => self.record_group(&join.group_id),
+            Request::SyncGroup(sync) => self.record_group(&sync.group_id),
+            Request::Heartbeat(heartbeat) => self.record_group(&heartbeat.group_id),
             // A negative epoch means that the member is leaving.
             Request::StreamsGroupHeartbeat(heartbeat) => match heartbeat.member_epoch {
-                0.. => self.speaks_for(&heartbeat.group_id),
+                0.. => self.record_group(&heartbeat.group_id),
                 _ => self.group = None,
             },
             Request::ConsumerGroupHeartbeat(heartbeat) if heartbeat.member_epoch >= 0 => {
-                self.speaks_for(&heartbeat.group_id);
+                self.record_group(&heartbeat.group_id);
             }
             Request::ConsumerGroupHeartbeat(_) | Request::LeaveGroup(_) => self.group = None,
             _ => {}
@@ -96,23 +96,23 @@ impl ConnectionStats {
         self.group.is_some()
     }
 
-    fn speaks_for(&mut self, group: &str) {
+    fn record_group(&mut self, group: &str) {
         if self.group.as_deref() != Some(group) {
-            self.group = Some(short(group));
+            self.group = Some(truncate(group));
         }
     }
 
     /// Takes the account for the next shard, including the bytes transferred on this one.
     pub(super) fn take_for_handoff(&mut self, socket: &TcpConnection) -> Self {
-        let (received, sent) = self.elsewhere;
+        let (received, sent) = self.previous_bytes;
         Self {
-            elsewhere: (received + socket.received(), sent + socket.sent()),
+            previous_bytes: (received + socket.received(), sent + socket.sent()),
             ..std::mem::take(self)
         }
     }
 }
 
-fn short(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(MAX_NAME_CHARS).collect()
 }
 
@@ -154,8 +154,8 @@ impl Connection {
                 idle_seconds: seconds(account.last),
                 requests: account.requests,
                 answered: account.requests.saturating_sub(in_flight),
-                bytes_in: account.elsewhere.0 + self.socket.received(),
-                bytes_out: account.elsewhere.1 + self.socket.sent(),
+                bytes_in: account.previous_bytes.0 + self.socket.received(),
+                bytes_out: account.previous_bytes.1 + self.socket.sent(),
                 ..ConnectionEntry::default()
             },
         }
@@ -206,11 +206,14 @@ mod tests {
             ..Default::default()
         };
         account.note(Some(&long), &request.into(), Instant::now());
-        let kept = |text: &str| text.chars().count();
-        assert_eq!(account.client_id.as_deref().map(kept), Some(MAX_NAME_CHARS));
+        let char_count = |text: &str| text.chars().count();
+        assert_eq!(
+            account.client_id.as_deref().map(char_count),
+            Some(MAX_NAME_CHARS)
+        );
         let (name, version) = account.software.as_deref().cloned().unwrap_or_default();
         assert_eq!(
-            (kept(&name), kept(&version)),
+            (char_count(&name), char_count(&version)),
             (MAX_NAME_CHARS, MAX_NAME_CHARS)
         );
     }

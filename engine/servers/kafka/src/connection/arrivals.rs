@@ -14,7 +14,7 @@ pub(super) struct Arrivals {
     others: Cell<u64>,
     /// Whether the client has stopped sending or disconnected.
     has_ended: Cell<bool>,
-    came: Notify,
+    arrival: Notify,
 }
 
 impl Arrivals {
@@ -27,17 +27,17 @@ impl Arrivals {
     /// Records a Fetch.
     pub(super) fn record_fetch(&self) {
         self.count.set(self.count.get() + 1);
-        self.came.notify();
+        self.arrival.notify();
     }
 
     /// Records that no more requests will arrive.
     pub(super) fn end(&self) {
         self.has_ended.set(true);
-        self.came.notify();
+        self.arrival.notify();
     }
 
     /// Returns a handle that watches for requests after the latest one.
-    pub(super) fn behind(self: &Rc<Self>) -> LaterRequests {
+    pub(super) fn later_requests(self: &Rc<Self>) -> LaterRequests {
         LaterRequests {
             arrivals: Rc::clone(self),
             seen: self.count.get(),
@@ -75,11 +75,11 @@ impl LaterRequests {
 
     async fn until(&self, is_so: impl Fn(&Arrivals) -> bool) {
         loop {
-            let came = self.arrivals.came.notified();
+            let notified = self.arrivals.arrival.notified();
             if is_so(&self.arrivals) {
                 return;
             }
-            came.await;
+            notified.await;
         }
     }
 }
@@ -93,12 +93,12 @@ mod tests {
     fn a_request_is_notified_only_of_later_requests() {
         let arrivals = Rc::<Arrivals>::default();
         arrivals.note();
-        let behind = arrivals.behind();
-        let mut came = std::pin::pin!(behind.clone().arrived());
-        assert!(block_on(poll_once(&mut came)).is_none());
+        let later_requests = arrivals.later_requests();
+        let mut arrived = std::pin::pin!(later_requests.clone().arrived());
+        assert!(block_on(poll_once(&mut arrived)).is_none());
         arrivals.note();
-        assert!(block_on(poll_once(&mut came)).is_some());
-        let late = block_on(poll_once(behind.arrived()));
+        assert!(block_on(poll_once(&mut arrived)).is_some());
+        let late = block_on(poll_once(later_requests.arrived()));
         assert!(late.is_some(), "a late waiter is woken immediately");
     }
 
@@ -106,10 +106,10 @@ mod tests {
     fn a_pipelined_fetch_does_not_complete_a_waiting_fetch() {
         let arrivals = Rc::<Arrivals>::default();
         arrivals.record_fetch();
-        let behind = arrivals.behind();
-        let mut other = std::pin::pin!(behind.clone().non_fetch_arrived());
+        let later_requests = arrivals.later_requests();
+        let mut other = std::pin::pin!(later_requests.clone().non_fetch_arrived());
         arrivals.record_fetch();
-        assert!(block_on(poll_once(behind.arrived())).is_some());
+        assert!(block_on(poll_once(later_requests.arrived())).is_some());
         assert!(block_on(poll_once(&mut other)).is_none());
         arrivals.note();
         assert!(block_on(poll_once(&mut other)).is_some());

@@ -43,8 +43,8 @@ impl Backlog {
             true => self.mark(consumed, now),
             false => self.mark(consumed + MAX_IN_TRANSIT, now),
         }
-        let is_passed = |mark: &Mark| mark.position <= consumed;
-        while self.marks.get(1).is_some_and(is_passed) {
+        let is_consumed = |mark: &Mark| mark.position <= consumed;
+        while self.marks.get(1).is_some_and(is_consumed) {
             self.marks.pop_front();
         }
         self.marks[0].time + MAX_AGE

@@ -1,6 +1,6 @@
 //! Reads request frames from a connection: a four-byte length, then the request.
 //!
-//! Memory is acquired before it is filled: all at once for a frame of up to [`FIRST_PIECE`], and
+//! Memory is acquired before it is filled: all at once for a frame of up to [`FIRST_GRANT_LEN`], and
 //! piece by piece for a longer one, so a client that announces a large frame and sends little holds
 //! little. Two readers that each hold part of the budget and wait for more would deadlock. A reader
 //! that gets no memory for its next piece therefore waits for the shard's single overdraft
@@ -16,7 +16,7 @@ use std::time::Instant;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_lite::future::or;
 use millrace_kafka::ApiKey;
-use millrace_net::{Room, TcpConnection, TimeSlice};
+use millrace_net::{ReadBuffer, TcpConnection, TimeSlice};
 use millrace_shard::budget::{BudgetError, Permit};
 use millrace_shard::metrics::Counter;
 use millrace_shard::shard::Shard;
@@ -33,11 +33,11 @@ pub(super) const READ_LEN: usize = 8 << 10;
 
 /// Bytes read past the end of a frame. They include the next frame's length, so a pipelining client
 /// costs one system call per frame. A larger value would mean more copying.
-const AHEAD: usize = 256;
+const READ_AHEAD_LEN: usize = 256;
 
 /// Bytes of a frame that are acquired at once: a 64 KiB batch, the largest that many clients send,
 /// plus overhead. Small relative to a shard's memory, because any client can announce this much.
-const FIRST_PIECE: usize = 72 << 10;
+const FIRST_GRANT_LEN: usize = 72 << 10;
 
 /// Maximum size of a request that has no records and is not stored as one. The largest known case
 /// is a sessionless Fetch for 200,000 partitions.
@@ -60,7 +60,7 @@ const PREFIX_LEN: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
     /// A client that is authenticated or does not need to be.
-    Known,
+    Admitted,
     /// A client that has yet to authenticate. Its frames must be short, and only received bytes
     /// take memory.
     Unauthenticated,
@@ -81,7 +81,7 @@ pub(super) struct Frame {
 
 /// Memory of a frame, held until its request is answered.
 pub(crate) struct Memory {
-    _pieces: Permit,
+    _grants: Permit,
     _overdraft: Option<Permit>,
 }
 
@@ -96,7 +96,7 @@ pub(super) enum ReadEnd {
     Tls(#[from] TlsMismatch),
     /// The client disconnected in the middle of a frame.
     #[error("the connection ended in the middle of a frame")]
-    CutShort,
+    Truncated,
     /// A throttled client has kept sending, and its unread requests are about to time out.
     #[error("requests have waited too long for the client's quota")]
     Backlog,
@@ -116,7 +116,7 @@ pub(super) enum ReadEnd {
     Memory(#[from] BudgetError),
     /// The client did not authenticate in time.
     #[error("the client did not authenticate in time")]
-    NoLogin,
+    LoginTimeout,
     /// The client is slow, and other requests need the memory that it holds.
     #[error("the client stalled during a request whose memory other clients need")]
     Stalled,
@@ -195,14 +195,14 @@ impl<'a> Frames<'a> {
             if self.read_pending().await? == 0 {
                 return match self.pending.is_empty() {
                     true => Ok(None),
-                    false => Err(ReadEnd::CutShort),
+                    false => Err(ReadEnd::Truncated),
                 };
             }
         }
         if !self.socket.has_tls()
             && let Some(identity) = self.listener.tls_for(self.shard, &self.pending)?
         {
-            self.socket.begin_tls(&identity, self.pending.split())?;
+            self.socket.start_tls(&identity, self.pending.split())?;
             // The bytes already read still have to be decrypted.
             self.is_drained = false;
             return Box::pin(self.next(sender)).await;
@@ -213,7 +213,7 @@ impl<'a> Frames<'a> {
         self.last_arrival = Some(arrived_at);
         while sender == Sender::Unauthenticated && self.pending.len() < len {
             if self.read_pending().await? == 0 {
-                return Err(ReadEnd::CutShort);
+                return Err(ReadEnd::Truncated);
             }
         }
         let (bytes, memory) = self.body(len).await?;
@@ -232,7 +232,7 @@ impl<'a> Frames<'a> {
 
     /// Returns `frame`, which must be the last one read, and the bytes received after it, for the
     /// shard that takes over the connection.
-    pub(super) fn unserved(&mut self, frame: &Bytes) -> BytesMut {
+    pub(super) fn unprocessed(&mut self, frame: &Bytes) -> BytesMut {
         let len = i32::try_from(frame.len()).expect("a frame's length fits in 31 bits");
         let mut unserved = BytesMut::with_capacity(PREFIX_LEN + frame.len() + self.pending.len());
         unserved.put_i32(len);
@@ -264,7 +264,7 @@ impl<'a> Frames<'a> {
         let declared = self.pending.get_i32();
         let limit = self.shard.config().socket_request_max_bytes.as_usize();
         let limit = match sender {
-            Sender::Known => limit,
+            Sender::Admitted => limit,
             Sender::Unauthenticated => limit.min(MAX_UNAUTHENTICATED_LEN),
         };
         match usize::try_from(declared) {
@@ -276,10 +276,10 @@ impl<'a> Frames<'a> {
     /// Reads the body of a frame of `len` bytes.
     async fn body(&mut self, len: usize) -> Result<(Bytes, Memory), ReadEnd> {
         // A connection that has moved from another shard brings buffered bytes with it.
-        let here = self.pending.len().min(self.shard.budget().limit());
-        let mut granted = len.min(here.max(FIRST_PIECE));
+        let buffered_len = self.pending.len().min(self.shard.budget().limit());
+        let mut granted = len.min(buffered_len.max(FIRST_GRANT_LEN));
         let mut memory = Memory {
-            _pieces: self.first_piece(granted).await?,
+            _grants: self.first_grant(granted).await?,
             _overdraft: None,
         };
         let kafka = self.shard.service::<KafkaShard>();
@@ -294,15 +294,15 @@ impl<'a> Frames<'a> {
             return Ok((bytes, memory));
         }
         let mut body = kafka.frame_memory(len.min(self.reservable().max(granted)).min(RESERVED));
-        let here = self.pending.len().min(len);
-        body.extend_from_slice(&self.pending[..here]);
-        self.pending.advance(here);
+        let buffered_len = self.pending.len().min(len);
+        body.extend_from_slice(&self.pending[..buffered_len]);
+        self.pending.advance(buffered_len);
         self.watch.begin(millrace_runtime::now());
         self.watch.holds(HeldMemory::Budget(granted));
         while body.len() < len {
             check_length(&body, len)?;
             if body.len() >= granted {
-                granted = self.next_piece(granted, len, &mut memory).await?;
+                granted = self.next_grant(granted, len, &mut memory).await?;
                 self.watch.begin(millrace_runtime::now());
                 self.watch
                     .holds(HeldMemory::Budget(match memory._overdraft {
@@ -311,12 +311,12 @@ impl<'a> Frames<'a> {
                         Some(_) => self.shard.budget().limit(),
                     }));
             }
-            let wanted = granted - body.len();
-            body.reserve(wanted.min(RESERVED));
-            let is_all = granted == len && wanted <= RESERVED;
-            let ahead = if is_all { AHEAD } else { 0 };
-            if self.read(Some(&mut body), wanted, ahead).await? == 0 {
-                return Err(ReadEnd::CutShort);
+            let read_len = granted - body.len();
+            body.reserve(read_len.min(RESERVED));
+            let is_all = granted == len && read_len <= RESERVED;
+            let read_ahead = if is_all { READ_AHEAD_LEN } else { 0 };
+            if self.read(Some(&mut body), read_len, read_ahead).await? == 0 {
+                return Err(ReadEnd::Truncated);
             }
         }
         let bytes = body.freeze();
@@ -328,7 +328,7 @@ impl<'a> Frames<'a> {
     /// memory limit all such allocations together must stay below the budget.
     fn reservable(&self) -> usize {
         let budget = self.shard.budget();
-        let is_busy = budget.used() > budget.limit() / (RESERVED / FIRST_PIECE);
+        let is_busy = budget.used() > budget.limit() / (RESERVED / FIRST_GRANT_LEN);
         match is_busy && self.shard.config().budgets.buffers.is_some() {
             true => 0,
             false => RESERVED,
@@ -336,7 +336,7 @@ impl<'a> Frames<'a> {
     }
 
     /// Acquires memory for the start of a frame. Nothing is read until it is granted.
-    async fn first_piece(&mut self, len: usize) -> Result<Permit, ReadEnd> {
+    async fn first_grant(&mut self, len: usize) -> Result<Permit, ReadEnd> {
         let budget = self.shard.budget();
         if let Some(permit) = budget.try_acquire(len)? {
             return Ok(permit);
@@ -348,7 +348,7 @@ impl<'a> Frames<'a> {
     }
 
     /// Doubles the granted memory, up to `len`. Returns the new total.
-    async fn next_piece(
+    async fn next_grant(
         &self,
         granted: usize,
         len: usize,
@@ -359,7 +359,7 @@ impl<'a> Frames<'a> {
         }
         let piece = granted.min(len - granted);
         if let Ok(Some(permit)) = self.shard.budget().try_acquire(piece) {
-            memory._pieces.absorb(permit);
+            memory._grants.absorb(permit);
             return Ok(granted + piece);
         }
         self.shard.metrics().count(Counter::BudgetWaits);
@@ -384,32 +384,34 @@ impl<'a> Frames<'a> {
         self.read(None, 0, READ_LEN).await
     }
 
-    /// Reads up to `len` bytes into `body`, if given, and up to `ahead` further bytes into
+    /// Reads up to `len` bytes into `body`, if given, and up to `read_ahead` further bytes into
     /// `pending`. Returns 0 only at the end of the stream.
     async fn read(
         &mut self,
         mut body: Option<&mut BytesMut>,
         len: usize,
-        ahead: usize,
+        read_ahead: usize,
     ) -> Result<usize, ReadEnd> {
         loop {
             if !self.is_drained {
                 if body.is_none() && self.pending.capacity() == 0 {
                     self.pending = self.buffers().take_read_buffer();
                 }
-                self.pending.reserve(ahead);
+                self.pending.reserve(read_ahead);
             }
-            let pending = Room {
+            let pending = ReadBuffer {
                 of: &mut self.pending,
-                len: ahead,
+                len: read_ahead,
             };
             let read = match &mut body {
                 _ if std::mem::take(&mut self.is_drained) => None,
-                Some(body) => self.socket.try_read([Room { of: body, len }, pending])?,
+                Some(body) => self
+                    .socket
+                    .try_read([ReadBuffer { of: body, len }, pending])?,
                 None => self.socket.try_read([pending])?,
             };
             if let Some(read) = read {
-                self.is_drained = read < len + ahead;
+                self.is_drained = read < len + read_ahead;
                 self.watch.moved(read);
                 self.time_slice.proceed().await;
                 return Ok(read);
@@ -439,13 +441,13 @@ fn check_length(prefix: &[u8], len: usize) -> Result<(), ReadEnd> {
         return Ok(());
     };
     let api = i16::from_be_bytes([*high, *low]);
-    let longest = match ApiKey::from_key(api) {
+    let max_len = match ApiKey::from_key(api) {
         // These carry records, or the assignments of a whole group.
         Some(ApiKey::Produce | ApiKey::SyncGroup) => len,
         Some(api) if is_single_member_api(api) => MAX_MEMBER_REQUEST_LEN,
         _ => MAX_LEN_WITHOUT_RECORDS,
     };
-    match len <= longest {
+    match len <= max_len {
         true => Ok(()),
         false => Err(ReadEnd::TooLong { api, len }),
     }

@@ -49,7 +49,7 @@ pub(crate) struct Handoff {
     /// Its slots in the connection limits. Taken when the connection moves.
     permit: Option<ConnectionPermit>,
     /// Bytes read but not yet processed.
-    pub(super) unserved: BytesMut,
+    pub(super) unprocessed: BytesMut,
     /// Whether heartbeat responses to this client may be held.
     pub(super) tolerates_holds: bool,
     /// Whether the client has a fetch session, which exists on this shard only.
@@ -71,7 +71,7 @@ impl Handoff {
             listener,
             origin,
             permit: Some(permit),
-            unserved: BytesMut::new(),
+            unprocessed: BytesMut::new(),
             tolerates_holds: false,
             has_session: false,
             share_sessions: None,
@@ -93,12 +93,12 @@ impl Handoff {
     }
 
     /// Takes the state for a move to another shard.
-    pub(super) fn pack(&mut self, unserved: BytesMut, socket: &TcpConnection) -> Self {
+    pub(super) fn take_for_move(&mut self, unprocessed: BytesMut, socket: &TcpConnection) -> Self {
         Self {
             listener: self.listener,
             origin: self.origin,
             permit: self.permit.take(),
-            unserved,
+            unprocessed,
             tolerates_holds: self.tolerates_holds,
             has_session: false,
             share_sessions: self.share_sessions.take(),
@@ -119,7 +119,7 @@ pub(crate) struct MovingConnection {
 /// Returns the other shard that should serve a request, if the connection may move there. Fetch
 /// sessions and the record of rejected producers are local to this shard, and can prevent a move to
 /// an owner. A wide Fetch loses its session instead, and the client starts a new one.
-pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> Option<ShardId> {
+pub(super) fn target_shard(shard: &Shard, handoff: &Handoff, request: &Request) -> Option<ShardId> {
     let cluster = shard.metadata().cluster();
     let target = match request {
         Request::Fetch(fetch)
@@ -129,15 +129,15 @@ pub(super) fn elsewhere(shard: &Shard, handoff: &Handoff, request: &Request) -> 
         }
         _ if handoff.moves >= MAX_MOVES => None,
         Request::Produce(produce)
-            if !handoff.has_session && shard.service::<KafkaShard>().unplaced().is_empty() =>
+            if !handoff.has_session && shard.service::<KafkaShard>().unresolved().is_empty() =>
         {
-            only(produce.topic_data.iter().flat_map(|topic| {
+            common_owner(produce.topic_data.iter().flat_map(|topic| {
                 let indexes = topic.partition_data.iter().map(|data| data.index);
                 owners(shard, &cluster, &topic.name, topic.topic_id, indexes)
             }))
         }
-        Request::Fetch(fetch) if fetch::names_all(fetch) => {
-            only(fetch_owners(shard, &cluster, fetch))
+        Request::Fetch(fetch) if fetch::is_full_fetch(fetch) => {
+            common_owner(fetch_owners(shard, &cluster, fetch))
         }
         Request::ShareFetch(fetch) if !handoff.has_session => share_owner(shard, handoff, fetch),
         _ => None,
@@ -171,29 +171,30 @@ fn fetch_owners<'a>(
 
 /// Returns the common owner of a share session's partitions, if the request opens or shrinks it.
 fn share_owner(shard: &Shard, handoff: &Handoff, fetch: &ShareFetchRequest) -> Option<ShardId> {
-    let mut kept = Vec::new();
+    let mut session_partitions = Vec::new();
     if fetch.share_session_epoch != share::INITIAL_EPOCH {
         let forgotten = share::forgotten(fetch)
             .ok()
             .filter(|logs| !logs.is_empty())?;
         let forgotten = BTreeSet::from_iter(forgotten);
-        kept = handoff.share_sessions.as_ref()?.partitions();
-        kept.retain(|log| !forgotten.contains(log));
+        session_partitions = handoff.share_sessions.as_ref()?.partitions();
+        session_partitions.retain(|log| !forgotten.contains(log));
     }
     let cluster = shard.metadata().cluster();
-    let named = fetch.topics.iter().flat_map(|topic| {
+    let requested = fetch.topics.iter().flat_map(|topic| {
         let indexes = topic.partitions.iter().map(|data| data.partition_index);
         owners(shard, &cluster, "", topic.topic_id, indexes)
     });
-    only(
-        kept.into_iter()
+    common_owner(
+        session_partitions
+            .into_iter()
             .map(|log| Some(shard.owner(log)))
-            .chain(named),
+            .chain(requested),
     )
 }
 
 /// Returns the common owner, or `None` if the owners differ or a partition is unknown.
-fn only(mut owners: impl Iterator<Item = Option<ShardId>>) -> Option<ShardId> {
+fn common_owner(mut owners: impl Iterator<Item = Option<ShardId>>) -> Option<ShardId> {
     let first = owners.next()??;
     owners.all(|owner| owner == Some(first)).then_some(first)
 }
@@ -221,18 +222,18 @@ fn owners(
 mod tests {
     use super::*;
 
-    fn only_of(owners: &[Option<u8>]) -> Option<u8> {
+    fn common_owner_of(owners: &[Option<u8>]) -> Option<u8> {
         let owners = owners.iter().map(|owner| owner.map(ShardId));
-        only(owners).map(|ShardId(owner)| owner)
+        common_owner(owners).map(|ShardId(owner)| owner)
     }
 
     #[test]
     fn an_owner_owns_all_requested_partitions() {
-        assert_eq!(only_of(&[]), None);
-        assert_eq!(only_of(&[Some(1)]), Some(1));
-        assert_eq!(only_of(&[Some(1), Some(1)]), Some(1));
-        assert_eq!(only_of(&[Some(1), Some(0)]), None);
-        assert_eq!(only_of(&[Some(1), None]), None);
-        assert_eq!(only_of(&[None, Some(1)]), None);
+        assert_eq!(common_owner_of(&[]), None);
+        assert_eq!(common_owner_of(&[Some(1)]), Some(1));
+        assert_eq!(common_owner_of(&[Some(1), Some(1)]), Some(1));
+        assert_eq!(common_owner_of(&[Some(1), Some(0)]), None);
+        assert_eq!(common_owner_of(&[Some(1), None]), None);
+        assert_eq!(common_owner_of(&[None, Some(1)]), None);
     }
 }

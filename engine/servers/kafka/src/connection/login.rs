@@ -60,7 +60,7 @@ const DELEGATION_TOKEN: &str = "delegation-token";
 
 /// How long a token login waits for the issuer's keys, which are missing only after a reload has
 /// added the issuer. The connection is then closed without an error code, so that the client retries.
-const KEYS_TIME: Duration = Duration::from_secs(5);
+const KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The authentication state of a connection. It moves with the connection.
 pub(super) struct Login {
@@ -105,7 +105,7 @@ impl Login {
     }
 
     /// Returns the TLS server name that the client connected to.
-    pub(super) fn called(&self) -> Option<Arc<str>> {
+    pub(super) fn server_name(&self) -> Option<Arc<str>> {
         self.tls.clone().flatten()
     }
 
@@ -115,14 +115,14 @@ impl Login {
     }
 
     /// Decides from a request's first bytes whether it is served. `requires_login` is whether
-    /// authentication is required; `begins` is whether the request is a SaslHandshake that may
+    /// authentication is required; `starts_login` is whether the request is a SaslHandshake that may
     /// start a login.
     fn admit(
         &mut self,
         frame: &[u8],
         at: Instant,
         requires_login: bool,
-        begins: bool,
+        starts_login: bool,
     ) -> Admission {
         if self.expects_unframed() {
             return Admission::Login;
@@ -135,10 +135,10 @@ impl Login {
         // A SASL login replaces the identity from the client certificate.
         let is_known =
             |session: &mut Session| session.mechanism().is_none() && session.principal().is_some();
-        if begins {
+        if starts_login {
             self.session.take_if(is_known);
         }
-        if self.session.is_none() && !requires_login && !begins {
+        if self.session.is_none() && !requires_login && !starts_login {
             return Admission::Serve;
         }
         let now = self.now(at);
@@ -147,9 +147,9 @@ impl Login {
     }
 
     fn now(&self, at: Instant) -> Now {
-        let steady = at.saturating_duration_since(self.started_at).as_millis();
+        let monotonic_ms = at.saturating_duration_since(self.started_at).as_millis();
         Now {
-            steady_ms: u64::try_from(steady).unwrap_or(u64::MAX),
+            steady_ms: u64::try_from(monotonic_ms).unwrap_or(u64::MAX),
             unix_ms: clock::timestamp().0,
         }
     }
@@ -162,7 +162,7 @@ impl Connection {
         frames: &mut Frames<'_>,
     ) -> Result<Option<Frame>, ReadEnd> {
         if !self.is_unauthenticated() {
-            return frames.next(Sender::Known).await;
+            return frames.next(Sender::Admitted).await;
         }
         let first_bytes_at = self.handoff.borrow().login.first_bytes_at;
         let first_bytes_at = match first_bytes_at {
@@ -174,12 +174,12 @@ impl Connection {
                 now
             }
         };
-        let left = LOGIN_TIME.saturating_sub(millrace_runtime::elapsed(first_bytes_at));
-        let late = async {
-            sleep(left).await;
-            Err(ReadEnd::NoLogin)
+        let remaining = LOGIN_TIME.saturating_sub(millrace_runtime::elapsed(first_bytes_at));
+        let timeout = async {
+            sleep(remaining).await;
+            Err(ReadEnd::LoginTimeout)
         };
-        or(frames.next(Sender::Unauthenticated), late).await
+        or(frames.next(Sender::Unauthenticated), timeout).await
     }
 
     /// Returns whether the client must still authenticate.
@@ -205,15 +205,15 @@ impl Connection {
 
     /// Decides whether a request received at `received_at` is served. Call this before decoding it.
     pub(super) fn admit(&self, frame: &[u8], received_at: Instant) -> Admission {
-        let begins_tls = self.handoff.borrow().login.tls.is_none() && self.socket.has_tls();
-        if begins_tls && self.accept_tls().is_break() {
+        let is_new_tls = self.handoff.borrow().login.tls.is_none() && self.socket.has_tls();
+        if is_new_tls && self.accept_tls().is_break() {
             return Admission::Close(CloseReason::NoLogin);
         }
         let requires_login = self.requires_login();
         let is_handshake = frame.starts_with(&ApiKey::SaslHandshake.key().to_be_bytes());
-        let begins = is_handshake && self.takes_sasl();
+        let starts_login = is_handshake && self.accepts_sasl();
         let login = &mut self.handoff.borrow_mut().login;
-        login.admit(frame, received_at, requires_login, begins)
+        login.admit(frame, received_at, requires_login, starts_login)
     }
 
     fn requires_login(&self) -> bool {
@@ -222,7 +222,7 @@ impl Connection {
     }
 
     /// Returns whether a SaslHandshake may start a login.
-    fn takes_sasl(&self) -> bool {
+    fn accepts_sasl(&self) -> bool {
         let setup = self.shard.access().setup();
         match self.listener().protocol {
             ListenerProtocol::Adaptive => {
@@ -231,7 +231,7 @@ impl Connection {
                     || setup.has_jaas_users
                     || self.shard.config().delegation_key.is_some()
             }
-            named => named.requires_sasl(),
+            protocol => protocol.requires_sasl(),
         }
     }
 
@@ -254,7 +254,7 @@ impl Connection {
             Ok(user) => {
                 let attempt = self.attempt(Some(user.name()), CERTIFICATE);
                 self.shard.audit().logged_in(attempt);
-                login.session = Some(Session::known(user));
+                login.session = Some(Session::preauthenticated(user));
                 ControlFlow::Continue(())
             }
             Err(reason) => {
@@ -313,15 +313,15 @@ impl Connection {
                 // Some clients, including kafka-python, drop a response that arrives together with
                 // the close.
                 sleep(logins::REJECTION_DELAY).await;
-                ControlFlow::Break(StopReason::Leave)
+                ControlFlow::Break(StopReason::CloseAfterError)
             }
             false => ControlFlow::Continue(()),
         }
     }
 
     fn handshake(&self, version: i16, request: &SaslHandshakeRequest) -> HandshakeResponse {
-        let is_here = self.socket.peer().ip().to_canonical().is_loopback();
-        let is_private = is_here || self.socket.has_tls();
+        let is_local = self.socket.peer().ip().to_canonical().is_loopback();
+        let is_private = is_local || self.socket.has_tls();
         let has_issuer = self.shard.access().setup().has_issuer;
         let offered = logins::offered(&self.listener(), has_issuer, is_private);
         let session = &mut self.handoff.borrow_mut().login.session;
@@ -334,7 +334,7 @@ impl Connection {
     async fn authenticate_unframed(&self, message: &[u8]) -> ControlFlow<StopReason> {
         let response = self.authenticate(message).await?;
         if response.code != ErrorCode::None {
-            return ControlFlow::Break(StopReason::Leave);
+            return ControlFlow::Break(StopReason::CloseAfterError);
         }
         let len = u32::try_from(response.auth_bytes.len()).expect("a SASL reply is short");
         let reply = [&len.to_be_bytes()[..], &response.auth_bytes[..]].concat();
@@ -346,7 +346,8 @@ impl Connection {
     /// Handles a message of the mechanism. Breaks if the credentials cannot be verified now,
     /// because clients treat every error code of a login as final.
     async fn authenticate(&self, message: &[u8]) -> ControlFlow<StopReason, AuthenticateResponse> {
-        if self.attempted() == Some(Mechanism::OauthBearer) && !self.wait_for_keys().await {
+        if self.attempted_mechanism() == Some(Mechanism::OauthBearer) && !self.wait_for_keys().await
+        {
             let peer = self.socket.peer();
             millrace_log::debug!(%peer, "closed a Kafka connection because the token issuer's keys are not loaded");
             return ControlFlow::Break(StopReason::Close);
@@ -363,9 +364,9 @@ impl Connection {
     /// Waits for the keys of the configured issuer. Returns whether a token can be judged.
     async fn wait_for_keys(&self) -> bool {
         let logins = self.shard.service::<Logins>();
-        let can_verify = || logins.take_tokens() || !self.shard.access().setup().has_issuer;
+        let can_verify = || logins.accepts_tokens() || !self.shard.access().setup().has_issuer;
         if !can_verify() {
-            or(logins.keys_changed(), sleep(KEYS_TIME)).await;
+            or(logins.keys_changed(), sleep(KEYS_TIMEOUT)).await;
         }
         can_verify()
     }
@@ -373,16 +374,17 @@ impl Connection {
     async fn verify(&self, message: &[u8]) -> io::Result<AuthenticateResponse> {
         let logins = self.shard.service::<Logins>();
         let nonce = logins::nonce()?;
-        let mechanism = self.attempted();
-        let progress = logins.with_verifiers(&self.shard, Some(&*self.listener()), |by| {
-            let login = &mut self.handoff.borrow_mut().login;
-            let now = login.now(millrace_runtime::now());
-            let session = login.session.get_or_insert_default();
-            if let Some(claimed) = session.claimed(message) {
-                login.claimed = claimed;
-            }
-            session.authenticate(now, message, nonce, by)
-        })?;
+        let mechanism = self.attempted_mechanism();
+        let progress =
+            logins.with_verifiers(&self.shard, Some(&*self.listener()), |verifiers| {
+                let login = &mut self.handoff.borrow_mut().login;
+                let now = login.now(millrace_runtime::now());
+                let session = login.session.get_or_insert_default();
+                if let Some(claimed) = session.claimed(message) {
+                    login.claimed = claimed;
+                }
+                session.authenticate(now, message, nonce, verifiers)
+            })?;
         let response = match progress {
             Progress::Response(response) => response,
             Progress::Check(check) => {
@@ -390,11 +392,11 @@ impl Connection {
                 if let Some(id) = checked.proven_token() {
                     logins.await_token(&self.shard, id).await;
                 }
-                logins.with_verifiers(&self.shard, Some(&*self.listener()), |by| {
+                logins.with_verifiers(&self.shard, Some(&*self.listener()), |verifiers| {
                     let login = &mut self.handoff.borrow_mut().login;
                     let now = login.now(millrace_runtime::now());
                     let session = login.session.get_or_insert_default();
-                    session.password_checked(now, checked, by)
+                    session.password_checked(now, checked, verifiers)
                 })?
             }
         };
@@ -402,7 +404,7 @@ impl Connection {
         if let Some(failure) = &response.failure {
             self.rejected_login(mechanism, failure);
             sleep(logins::REJECTION_DELAY).await;
-        } else if response.code == ErrorCode::None && self.attempted().is_none() {
+        } else if response.code == ErrorCode::None && self.attempted_mechanism().is_none() {
             let handoff = self.handoff.borrow();
             let user = handoff.login.user().map(Principal::name);
             let mechanism = handoff
@@ -419,8 +421,13 @@ impl Connection {
     }
 
     /// Returns the mechanism of the login in progress.
-    fn attempted(&self) -> Option<Mechanism> {
-        self.handoff.borrow().login.session.as_ref()?.attempted()
+    fn attempted_mechanism(&self) -> Option<Mechanism> {
+        self.handoff
+            .borrow()
+            .login
+            .session
+            .as_ref()?
+            .attempted_mechanism()
     }
 
     fn attempt<'a>(&self, user: Option<&'a str>, mechanism: &'static str) -> Attempt<'a> {
@@ -437,7 +444,7 @@ impl Connection {
         let attempt = self.attempt(Some(&claimed), mechanism);
         self.shard.audit().login_rejected(attempt, failure);
         if let LoginFailure::Token(TokenError::UnknownKey(_)) = failure {
-            issuer::miss_key(&self.shard);
+            issuer::report_missing_key(&self.shard);
         }
     }
 }
@@ -461,7 +468,7 @@ fn authenticate_response(response: AuthenticateResponse) -> SaslAuthenticateResp
 
 /// Returns the response to an unexpected SaslHandshake: the listener has no SASL, no login is
 /// required, or it is already complete.
-pub(crate) async fn handshake_out_of_turn(
+pub(crate) async fn unexpected_handshake(
     _: &Rc<Shard>,
     _: &RequestContext,
     _: SaslHandshakeRequest,
@@ -473,7 +480,7 @@ pub(crate) async fn handshake_out_of_turn(
 }
 
 /// Returns the response to an unexpected SaslAuthenticate.
-pub(crate) async fn authentication_out_of_turn(
+pub(crate) async fn unexpected_authentication(
     _: &Rc<Shard>,
     _: &RequestContext,
     _: SaslAuthenticateRequest,

@@ -67,7 +67,7 @@ use fetching::FetchSlot;
 pub(crate) use frames::Memory;
 use frames::{Frame, Frames, ReadEnd};
 pub(crate) use home::{Handoff, MovingConnection};
-pub(super) use login::{authentication_out_of_turn, handshake_out_of_turn};
+pub(super) use login::{unexpected_authentication, unexpected_handshake};
 pub(crate) use produce_buffers::ProduceBuffers;
 use producing::ProduceTable;
 use throttle::Throttle;
@@ -86,11 +86,11 @@ const MAX_UNWRITTEN: usize = 8 << 20;
 
 /// Time to finish started requests after shutdown begins. Produce needs one write; a group member
 /// that is waiting for others retries.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time to finish started requests after the client stops sending. Most such clients are gone, and
 /// their group should not wait for them: enough for a write, too short for a rebalance.
-const LEAVE_TIME: Duration = Duration::from_millis(200);
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The state shared by the requests of a connection.
 pub(super) struct Connection {
@@ -126,7 +126,7 @@ pub(super) struct Connection {
     /// Raised when the connection ends, which cancels its requests.
     ended: Signal<()>,
     /// The traffic count at the last [`Connection::is_idle`] call, and since when it is unchanged.
-    quiet: Cell<(u64, Option<Instant>)>,
+    idle_since: Cell<(u64, Option<Instant>)>,
 }
 
 /// The action to take after reading stops.
@@ -144,7 +144,7 @@ enum StopReason {
     /// Close the connection.
     Close,
     /// Close the connection after sending the error response.
-    Leave,
+    CloseAfterError,
     /// Move to this shard, which is to serve the request.
     Move(ShardId, Bytes),
 }
@@ -190,7 +190,7 @@ impl Connection {
             has_moved: Cell::new(false),
             freed: Notify::default(),
             ended: Signal::default(),
-            quiet: Cell::new((0, None)),
+            idle_since: Cell::new((0, None)),
         })
     }
 
@@ -231,24 +231,24 @@ impl Connection {
     }
 
     /// Whether its client has sent anything.
-    pub(super) fn was_used(&self) -> bool {
+    pub(super) fn has_traffic(&self) -> bool {
         self.socket.traffic() > 0 || self.in_flight.get() > 0
     }
 
     /// Returns whether there was no traffic and no request in flight for `limit`. It compares with
     /// the previous call, so only one periodic caller may use it.
     pub(super) fn is_idle(&self, now: Instant, limit: Duration) -> bool {
-        let (seen, since) = self.quiet.get();
+        let (last_traffic, since) = self.idle_since.get();
         let moved = self.socket.traffic();
-        let is_quiet = moved == seen && self.in_flight.get() == 0;
+        let is_quiet = moved == last_traffic && self.in_flight.get() == 0;
         let since = since.filter(|_| is_quiet).unwrap_or(now);
-        self.quiet.set((moved, Some(since)));
+        self.idle_since.set((moved, Some(since)));
         now.duration_since(since) >= limit
     }
 
     /// Reads and starts requests. Returns when the connection is to be closed.
     async fn read(self: &Rc<Self>, fetch: &FetchSlot) {
-        let unserved = std::mem::take(&mut self.handoff.borrow_mut().unserved);
+        let unserved = std::mem::take(&mut self.handoff.borrow_mut().unprocessed);
         let mut frames = Frames::new(&self.shard, &self.socket, &self.listener, unserved);
         let reading = async {
             loop {
@@ -261,19 +261,19 @@ impl Connection {
                     Ok(Some(frame)) => match self.begin(frame, fetch).await {
                         ControlFlow::Continue(()) => {}
                         ControlFlow::Break(StopReason::Close) => return AfterReading::Close,
-                        ControlFlow::Break(StopReason::Leave) => {
-                            return AfterReading::Drain(LEAVE_TIME);
+                        ControlFlow::Break(StopReason::CloseAfterError) => {
+                            return AfterReading::Drain(HALF_CLOSE_TIMEOUT);
                         }
                         ControlFlow::Break(StopReason::Move(to, frame)) => {
-                            return AfterReading::Move(to, frames.unserved(&frame));
+                            return AfterReading::Move(to, frames.unprocessed(&frame));
                         }
                     },
                     Ok(None) => {
                         self.arrivals.end();
-                        return AfterReading::Drain(LEAVE_TIME);
+                        return AfterReading::Drain(HALF_CLOSE_TIMEOUT);
                     }
                     Err(end) => {
-                        self.explain(&end);
+                        self.log_close(&end);
                         return AfterReading::Close;
                     }
                 }
@@ -282,7 +282,7 @@ impl Connection {
         let draining = async {
             self.shard.draining().wait().await;
             self.arrivals.note();
-            AfterReading::Drain(DRAIN_TIME)
+            AfterReading::Drain(DRAIN_TIMEOUT)
         };
         match or(reading, draining).await {
             AfterReading::Close => {}
@@ -305,18 +305,21 @@ impl Connection {
                 return;
             }
         };
-        let handoff = self.handoff.borrow_mut().pack(unserved, &self.socket);
+        let handoff = self
+            .handoff
+            .borrow_mut()
+            .take_for_move(unserved, &self.socket);
         self.has_moved.set(true);
         let moving = MovingConnection {
             socket,
             tls: self.socket.take_tls(),
             handoff,
         };
-        let taken = self.shard.on(to, move |shard| async move {
+        let result = self.shard.on(to, move |shard| async move {
             listener::take_over(&shard, moving).await;
         });
         // If the target shard has ended, it has dropped and thereby closed the socket.
-        let _ = taken.await;
+        let _ = result.await;
     }
 
     /// Under a memory limit all connections must be able to move at once, because each holds its request until the new shard has memory.
@@ -328,7 +331,7 @@ impl Connection {
     }
 
     /// Returns whether all started requests are answered and all responses written.
-    fn is_between_exchanges(&self) -> bool {
+    fn is_quiescent(&self) -> bool {
         self.in_flight.get() == 0 && self.responses.is_empty() && !self.is_writing.get()
     }
 
@@ -345,7 +348,7 @@ impl Connection {
     }
 
     /// Waits until the response of the last Fetch is written.
-    async fn room_for_fetch(&self) {
+    async fn wait_for_fetch_slot(&self) {
         loop {
             let freed = self.freed.notified();
             if self.fetches.get() == 0 {
@@ -355,7 +358,7 @@ impl Connection {
         }
     }
 
-    fn explain(&self, end: &ReadEnd) {
+    fn log_close(&self, end: &ReadEnd) {
         let peer = self.socket.peer();
         millrace_log::debug!(%peer, error = %end, "closed a Kafka connection");
         let is_tls_failure = match end {
@@ -391,10 +394,10 @@ impl Connection {
         }
         let len = bytes.len();
         let may_move = self.shard.shards().get() > 1
-            && self.is_between_exchanges()
+            && self.is_quiescent()
             && bytes.len() <= self.max_handoff_len()
             && self.handoff.borrow().may_move(self.shard.id());
-        let whole_frame = may_move.then(|| bytes.clone());
+        let frame_copy = may_move.then(|| bytes.clone());
         let (header, request) = match large::decode(bytes).await {
             Decoded::Request(header, request) => (header, request),
             Decoded::Response(correlation_id, response, version) => {
@@ -408,8 +411,8 @@ impl Connection {
                 return ControlFlow::Break(StopReason::Close);
             }
         };
-        if let Some(frame) = whole_frame
-            && let Some(target) = home::elsewhere(&self.shard, &self.handoff.borrow(), &request)
+        if let Some(frame) = frame_copy
+            && let Some(target) = home::target_shard(&self.shard, &self.handoff.borrow(), &request)
         {
             if let Request::Fetch(fetch) = &request {
                 // The client starts a new session on the other shard.
@@ -435,11 +438,12 @@ impl Connection {
             self.handoff.borrow_mut().tolerates_holds = groups::tolerates_holds(hello);
         }
         if is_fetch {
-            self.room_for_fetch().await;
+            self.wait_for_fetch_slot().await;
             self.fetches.set(self.fetches.get() + 1);
         }
-        let responded = matches!(&request, Request::Produce(produce) if produce.acks == 0);
-        let lane_slot = (!responded).then(|| self.responses.reserve());
+        let expects_no_response =
+            matches!(&request, Request::Produce(produce) if produce.acks == 0);
+        let lane_slot = (!expects_no_response).then(|| self.responses.reserve());
         let tolerates_holds = self.handoff.borrow().tolerates_holds;
         let charge = self.charge(header.client_id.as_deref(), header.api, &request, len);
         let share_sessions = matches!(header.api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge)
@@ -454,7 +458,7 @@ impl Connection {
             share_sessions,
             user: self.handoff.borrow().login.user().cloned(),
             login: self.handoff.borrow().login.kind(),
-            called: self.handoff.borrow().login.called(),
+            server_name: self.handoff.borrow().login.server_name(),
             rules: self.shard.access().rules(),
             permissions: Rc::clone(&self.permissions),
             audit: Rc::clone(self.shard.audit()),
@@ -474,7 +478,7 @@ impl Connection {
             started_at,
             received_at,
             tolerates_holds,
-            behind: self.arrivals.behind(),
+            behind: self.arrivals.later_requests(),
             sampler: Rc::clone(&self.sampler),
             lockstep: Rc::clone(&self.lockstep),
             last_fetch: Rc::clone(&self.last_fetch),
@@ -512,7 +516,7 @@ impl Connection {
         Timed::new(to.context.charge.clone(), move || async move {
             let (shard, context, api) = (&connection.shard, &to.context, request.api());
             let listings = shard.service::<KafkaShard>().listings();
-            let _turn = listings.turn(&request).await;
+            let _permit = listings.turn(&request).await;
             let mut reply = guard::serve(shard, context, request, memory).await;
             if let Some(charge) = &context.charge {
                 connection.apply_throttle(api, charge, &mut reply);
@@ -559,7 +563,7 @@ impl Connection {
         let chunks = match reply {
             Reply::Response(response) => dispatch::encode(version, correlation_id, response),
             Reply::Encoded(chunks) => Some(chunks.clone()),
-            Reply::Silence => return 0,
+            Reply::NoResponse => return 0,
             Reply::Close => None,
         };
         match (chunks, to.slot) {

@@ -24,22 +24,22 @@ const TABLE_LEN: usize = 8;
 pub(crate) struct ProduceBuffers {
     /// A frame gets the smallest buffer that fits, because it is charged only for its length.
     frames: RefCell<[BytesMut; FRAME_SIZES]>,
-    reading: Cell<BytesMut>,
-    encoding: Cell<Vec<u8>>,
+    read_buffer: Cell<BytesMut>,
+    encode_buffer: Cell<Vec<u8>>,
     table: Cell<VecDeque<Entry>>,
 }
 
 impl ProduceBuffers {
     /// Returns an empty buffer for a read, with a capacity of [`READ_LEN`] or zero.
     pub(super) fn take_read_buffer(&self) -> BytesMut {
-        self.reading.take()
+        self.read_buffer.take()
     }
 
     /// Keeps an empty buffer for the next connection that reads, unless it has another size.
     pub(super) fn return_read_buffer(&self, mut buffer: BytesMut) {
         assert!(buffer.is_empty(), "a returned buffer has no unread bytes");
         if buffer.try_reclaim(READ_LEN) && buffer.capacity() == READ_LEN {
-            self.reading.set(buffer);
+            self.read_buffer.set(buffer);
         }
     }
 
@@ -82,9 +82,10 @@ impl ProduceBuffers {
         space: &mut BytesMut,
         following: usize,
     ) -> Option<BytesMut> {
-        let encoded = encode_response_in(self.encoding.take(), version, correlation_id, response)
-            .inspect_err(|error| log_encode_error(version, response, error))
-            .ok()?;
+        let encoded =
+            encode_response_in(self.encode_buffer.take(), version, correlation_id, response)
+                .inspect_err(|error| log_encode_error(version, response, error))
+                .ok()?;
         let len = encoded.len();
         let response = if following == 0 && space.capacity() < len && len <= READ_LEN {
             self.copy(&encoded)
@@ -100,7 +101,7 @@ impl ProduceBuffers {
             }
         };
         if encoded.capacity() <= RESPONSES_LEN {
-            self.encoding.set(encoded);
+            self.encode_buffer.set(encoded);
         }
         Some(response)
     }

@@ -35,7 +35,7 @@ pub(super) struct ProduceTable {
 /// A request that waits for its results.
 pub(super) struct Entry {
     produce: PendingProduce,
-    withheld: DeniedItems,
+    denied: DeniedItems,
     to: Recipient,
 }
 
@@ -75,16 +75,16 @@ impl Connection {
     ) {
         let (shard, context) = (&self.shard, &to.context);
         let started = timed(context.charge.as_deref(), || {
-            let withheld = guard::authorize(shard, context, &mut request)?;
+            let denied = guard::authorize(shard, context, &mut request)?;
             let Request::Produce(request) = request else {
                 unreachable!("the caller has checked the API");
             };
-            Ok((produce::start(shard, context, request, memory), withheld))
+            Ok((produce::start(shard, context, request, memory), denied))
         });
         let entry = match started {
-            Ok((produce, withheld)) => Entry {
+            Ok((produce, denied)) => Entry {
                 produce,
-                withheld,
+                denied,
                 to,
             },
             Err(rejected) => return self.finish_produce(guard::rejection(rejected), &to, now()),
@@ -134,19 +134,19 @@ impl Connection {
         self: &Rc<Self>,
         Entry {
             produce,
-            withheld,
+            denied,
             to,
         }: Entry,
     ) {
         let mut produce = produce.complete();
         if !produce.has_errors_to_check() {
             let charge = to.context.charge.as_deref();
-            return timed(charge, || self.reply_to_produce(produce, withheld, &to));
+            return timed(charge, || self.reply_to_produce(produce, denied, &to));
         }
         let connection = Rc::clone(self);
         self.spawn_request(Timed::new(to.context.charge.clone(), move || async move {
             produce.check_errors(&connection.shard).await;
-            connection.reply_to_produce(produce, withheld, &to);
+            connection.reply_to_produce(produce, denied, &to);
         }));
     }
 
@@ -164,15 +164,15 @@ impl Connection {
         self.in_flight.set(self.in_flight.get() - 1);
         self.freed.notify();
         match (&reply, to.slot) {
-            (Reply::Response(response), Some(slot)) => self.put_produce(slot, response, to),
-            (Reply::Silence, _) => {}
+            (Reply::Response(response), Some(slot)) => self.queue_produce_reply(slot, response, to),
+            (Reply::NoResponse, _) => {}
             _ => self.end(),
         }
         let elapsed = now.saturating_duration_since(to.context.arrived_at);
         self.shard.metrics().kafka_request(api.name(), elapsed);
     }
 
-    fn put_produce(&self, slot: LaneSlot, response: &Response, to: &Recipient) {
+    fn queue_produce_reply(&self, slot: LaneSlot, response: &Response, to: &Recipient) {
         let encoded = self.produce_buffers().encode(
             to.context.version,
             to.correlation_id,

@@ -25,7 +25,7 @@ use super::frames::{Frames, ReadEnd};
 use crate::charge::Charge;
 
 /// A connection is muted for at most the minimum session timeout divided by this.
-const PARTS_OF_SESSION: u32 = 3;
+const SESSION_TIMEOUT_DIVISOR: u32 = 3;
 
 /// The longest wait that `throttle_time_ms` can state.
 const MAX_WAIT: Duration = Duration::from_millis(i32::MAX as u64);
@@ -37,9 +37,9 @@ const CLOSE_DELAY: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Throttle {
     /// The cached quotas and the client id they apply to.
-    known: RefCell<Option<(Rc<str>, Rc<ClientQuotas>)>>,
+    cached: RefCell<Option<(Rc<str>, Rc<ClientQuotas>)>>,
     muted_until: Cell<Option<Instant>>,
-    held_until: Cell<Option<(ApiKey, Instant)>>,
+    delayed_until: Cell<Option<(ApiKey, Instant)>>,
     backlog: RefCell<Backlog>,
     /// Whether the client sends unread requests again after a disconnect. With `acks=0` it does not.
     resends: Cell<bool>,
@@ -48,12 +48,12 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Clears the cached quotas, because the connection's user may have changed.
     pub(super) fn forget(&self) {
-        self.known.take();
+        self.cached.take();
     }
 
-    fn end_waits(&self) {
+    fn clear_delays(&self) {
         self.muted_until.take();
-        self.held_until.take();
+        self.delayed_until.take();
     }
 }
 
@@ -68,7 +68,7 @@ impl Connection {
         len: usize,
     ) -> Option<Rc<Charge>> {
         // An unauthenticated client is neither charged nor throttled.
-        if !self.shard.quotas().exist() || self.is_unauthenticated() {
+        if !self.shard.quotas().is_configured() || self.is_unauthenticated() {
             return None;
         }
         let quotas = self.quotas_of(client_id.unwrap_or_default())?;
@@ -87,17 +87,17 @@ impl Connection {
             return wait;
         }
         let (throttle, now) = (&self.throttle, millrace_runtime::now());
-        let until = Some(now + wait.min(self.longest_mute()));
+        let until = Some(now + wait.min(self.max_mute_time()));
         throttle
             .muted_until
             .set(throttle.muted_until.get().max(until));
         let is_later = |(_, until)| until < now + wait;
         // A member's heartbeats would wait behind the held request.
-        if charge.holds_next()
-            && throttle.held_until.get().is_none_or(is_later)
+        if charge.delays_next()
+            && throttle.delayed_until.get().is_none_or(is_later)
             && !self.handoff.borrow().account.is_of_a_member()
         {
-            throttle.held_until.set(Some((api, now + wait)));
+            throttle.delayed_until.set(Some((api, now + wait)));
         }
         wait
     }
@@ -108,8 +108,8 @@ impl Connection {
     /// The connection is broken, or its client is about to time out: see [`Backlog`].
     pub(super) async fn unmuted(&self, frames: &mut Frames<'_>) -> Result<(), ReadEnd> {
         let throttle = &self.throttle;
-        if !self.shard.quotas().exist() || self.is_unauthenticated() {
-            throttle.end_waits();
+        if !self.shard.quotas().is_configured() || self.is_unauthenticated() {
+            throttle.clear_delays();
             throttle.backlog.borrow_mut().clear();
             return Ok(());
         }
@@ -129,8 +129,8 @@ impl Connection {
             .saturating_sub(frames.buffered() as u64);
         let now = millrace_runtime::now();
         let deadline = throttle.backlog.borrow_mut().deadline(consumed, now);
-        let held = throttle.held_until.get().map(|(_, until)| until);
-        if throttle.muted_until.get().max(held) <= Some(now) {
+        let delayed_until = throttle.delayed_until.get().map(|(_, until)| until);
+        if throttle.muted_until.get().max(delayed_until) <= Some(now) {
             return Ok(());
         }
         let Some(next_api) = frames.next_api().await? else {
@@ -139,7 +139,7 @@ impl Connection {
         let may_close = next_api == ApiKey::Produce.key() && throttle.resends.get();
         while let Some(until) = self.delayed_until(next_api) {
             let now = millrace_runtime::now();
-            if may_close && now >= deadline && self.is_between_exchanges() {
+            if may_close && now >= deadline && self.is_quiescent() {
                 sleep(CLOSE_DELAY).await;
                 return Err(ReadEnd::Backlog);
             }
@@ -161,17 +161,17 @@ impl Connection {
     /// response reports the new one.
     fn delayed_until(&self, api: i16) -> Option<Instant> {
         let throttle = &self.throttle;
-        let known = throttle.known.borrow();
+        let cached = throttle.cached.borrow();
         let quotas = self.shard.quotas();
-        if known
+        if cached
             .as_ref()
-            .is_some_and(|(_, known)| !quotas.are_current(known))
+            .is_some_and(|(_, cached)| !quotas.are_current(cached))
         {
-            throttle.end_waits();
+            throttle.clear_delays();
         }
-        let held = throttle.held_until.get();
-        let held = held.and_then(|(held, until)| (held.key() == api).then_some(until));
-        let until = throttle.muted_until.get().max(held)?;
+        let delayed = throttle.delayed_until.get();
+        let delayed = delayed.and_then(|(delayed, until)| (delayed.key() == api).then_some(until));
+        let until = throttle.muted_until.get().max(delayed)?;
         (until > millrace_runtime::now()).then_some(until)
     }
 
@@ -180,34 +180,36 @@ impl Connection {
         let changed = async {
             self.shard.quotas().changed().await;
         };
-        let over = async {
+        let timer = async {
             sleep(time).await;
         };
-        or(changed, over).await;
-        let muted = millrace_runtime::elapsed(started_at).as_millis();
-        let muted = u64::try_from(muted).unwrap_or(u64::MAX);
-        self.shard.metrics().add(Counter::KafkaMutedMillis, muted);
+        or(changed, timer).await;
+        let muted_ms = millrace_runtime::elapsed(started_at).as_millis();
+        let muted_ms = u64::try_from(muted_ms).unwrap_or(u64::MAX);
+        self.shard
+            .metrics()
+            .add(Counter::KafkaMutedMillis, muted_ms);
     }
 
-    fn longest_mute(&self) -> Duration {
-        let shortest = self.shard.config().group_min_session_timeout.0;
-        (shortest / PARTS_OF_SESSION).max(Duration::from_millis(1))
+    fn max_mute_time(&self) -> Duration {
+        let min_session_timeout = self.shard.config().group_min_session_timeout.0;
+        (min_session_timeout / SESSION_TIMEOUT_DIVISOR).max(Duration::from_millis(1))
     }
 
     /// Returns the quotas that apply to the connection with this client id, if any.
     fn quotas_of(&self, client_id: &str) -> Option<Rc<ClientQuotas>> {
         let quotas = self.shard.quotas();
-        let mut known = self.throttle.known.borrow_mut();
-        let is_current = |(id, known): &&(Rc<str>, Rc<ClientQuotas>)| {
-            &**id == client_id && quotas.are_current(known)
+        let mut cached = self.throttle.cached.borrow_mut();
+        let is_current = |(id, cached): &&(Rc<str>, Rc<ClientQuotas>)| {
+            &**id == client_id && quotas.are_current(cached)
         };
-        if let Some((_, known)) = known.as_ref().filter(is_current) {
-            return known.has_any().then(|| Rc::clone(known));
+        if let Some((_, cached)) = cached.as_ref().filter(is_current) {
+            return cached.has_any().then(|| Rc::clone(cached));
         }
         let handoff = self.handoff.borrow();
         let user = handoff.login.user().map(|user| user.name());
-        let found = Rc::new(quotas.of_client(user, client_id)?);
-        *known = Some((client_id.into(), Rc::clone(&found)));
-        found.has_any().then_some(found)
+        let client_quotas = Rc::new(quotas.of_client(user, client_id)?);
+        *cached = Some((client_id.into(), Rc::clone(&client_quotas)));
+        client_quotas.has_any().then_some(client_quotas)
     }
 }

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use futures_lite::future::or;
 use millrace_net::Rope;
 use millrace_shard::metrics::Counter;
-use millrace_shard::stall::{HeldMemory, PROGRESS};
+use millrace_shard::stall::{HeldMemory, PROGRESS_BYTES};
 
 use super::{Connection, EncodedResponse, MAX_IN_FLIGHT, MAX_UNWRITTEN};
 
@@ -64,8 +64,8 @@ async fn write(connection: &Connection, rope: &mut Rope) -> io::Result<()> {
     let watch = connection.shard.stalls().watch();
     while !rope.is_empty() {
         watch.begin(millrace_runtime::now());
-        watch.holds(HeldMemory::Beside(rope.len()));
-        let writing = connection.socket.write(rope, PROGRESS);
+        watch.holds(HeldMemory::Unbudgeted(rope.len()));
+        let writing = connection.socket.write(rope, PROGRESS_BYTES);
         let stalled = async {
             watch.stalled().await;
             Err(io::ErrorKind::TimedOut.into())

@@ -31,7 +31,7 @@ use super::read::{
 };
 use super::result::{PartitionResult, Progress};
 use super::subscription::{Slot, Subscription, TopicKey};
-use super::{names_all, records};
+use super::{is_full_fetch, records};
 use crate::context::RequestContext;
 
 /// Maximum bytes of records per response, whatever the client requests, unless the first batch is
@@ -49,7 +49,7 @@ const MIN_RESERVED: usize = 1 << 20;
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
 /// Bytes that a Fetch may return without a reservation: the smallest socket buffer.
-const SMALL_READ: usize = 32 << 10;
+const SMALL_READ_BYTES: usize = 32 << 10;
 
 /// How often a Fetch that waits for memory tries such a read.
 const SMALL_READ_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,30 +61,30 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Free space below the size of a response divided by this is not worth another round of reads.
-const UNUSED_PART: usize = 16;
+const MIN_SPACE_DIVISOR: usize = 16;
 
 /// The same for a round that would wait for the device.
-const UNUSED_PART_FOR_DEVICE: usize = 4;
+const MIN_DEVICE_SPACE_DIVISOR: usize = 4;
 
 /// The reads of one round.
 #[derive(Default)]
 struct Round {
     own: Vec<PartitionRead>,
-    foreign: Vec<(ShardId, PartitionRead)>,
+    remote: Vec<(ShardId, PartitionRead)>,
 }
 
 impl Round {
     fn add(&mut self, shard: &Shard, read: PartitionRead) {
         match shard.owner(read.log) {
             owner if owner == shard.id() => self.own.push(read),
-            owner => self.foreign.push((owner, read)),
+            owner => self.remote.push((owner, read)),
         }
     }
 
     /// Groups the reads on other shards by their owner.
     fn by_owner(&mut self) -> impl Iterator<Item = &[(ShardId, PartitionRead)]> {
-        self.foreign.sort_by_key(|(owner, _)| *owner);
-        self.foreign.chunk_by(|a, b| a.0 == b.0)
+        self.remote.sort_by_key(|(owner, _)| *owner);
+        self.remote.chunk_by(|a, b| a.0 == b.0)
     }
 }
 
@@ -97,13 +97,13 @@ pub(super) struct FetchState<'a> {
     responses: &'a Port<OwnerResponse>,
     /// The slots to read next.
     due: Vec<usize>,
-    found: Vec<PartitionResult>,
-    /// The capacity that `found` gets with its first result.
+    results: Vec<PartitionResult>,
+    /// The capacity that `results` gets with its first result.
     expected: usize,
-    /// Bytes of records in `found`.
-    held: usize,
-    /// The backlog of `found`, each partition counting for at most [`MAX_RESPONSE`].
-    unread: usize,
+    /// Bytes of records in `results`.
+    record_bytes: usize,
+    /// The backlog of `results`, each partition counting for at most [`MAX_RESPONSE`].
+    backlog_bytes: usize,
     /// The number of results that wait for the object store.
     loading: usize,
     /// Whether a result completes the request regardless of `min_bytes`.
@@ -128,8 +128,8 @@ impl<'a> FetchState<'a> {
     ) -> Self {
         let is_new = subscription.is_new();
         subscription.set_reader(context, &view);
-        if faults::any() {
-            subscription.make_all_due();
+        if faults::is_any_active() {
+            subscription.mark_all_due();
         }
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let quota = context.charge.as_ref();
@@ -139,7 +139,7 @@ impl<'a> FetchState<'a> {
         Self {
             shard,
             context,
-            expected: if names_all(request) {
+            expected: if is_full_fetch(request) {
                 subscription.len()
             } else {
                 0
@@ -147,9 +147,9 @@ impl<'a> FetchState<'a> {
             subscription,
             responses: context.last_fetch.responses(shard),
             due: Vec::new(),
-            found: Vec::new(),
-            held: 0,
-            unread: 0,
+            results: Vec::new(),
+            record_bytes: 0,
+            backlog_bytes: 0,
             loading: 0,
             is_urgent: false,
             is_new,
@@ -186,22 +186,22 @@ impl<'a> FetchState<'a> {
         // Responses shrink as the budget fills, so that slow readers leave room for a reservation.
         let budget = self.shard.responses();
         let share = budget.limit().saturating_sub(budget.used()) / MAX_CONCURRENT_RESPONSES;
-        self.max_bytes = self.max_bytes.min(share.max(SMALL_READ));
+        self.max_bytes = self.max_bytes.min(share.max(SMALL_READ_BYTES));
         let limit = self.limit();
         self.survey(limit).await;
         loop {
-            if self.unread > 0 {
+            if self.backlog_bytes > 0 {
                 Box::pin(self.read_backlog(limit)).await;
             }
-            if self.is_enough() {
+            if self.is_satisfied() {
                 break;
             }
             self.due.clear();
             self.has_waited = true;
-            memory.resize(self.held);
+            memory.resize(self.record_bytes);
             match self.next_change().await {
                 Some(OwnerResponse::Changed) => self.survey(limit).await,
-                Some(response) => self.take_response(response),
+                Some(response) => self.add_response(response),
                 None => break,
             }
         }
@@ -213,7 +213,8 @@ impl<'a> FetchState<'a> {
         let waiter = Waiter {
             reply: self.responses.address(),
             // Other shards do not know which records the request already has.
-            terms: (self.held == 0).then(|| self.terms(ReadMode::Survey(self.limit()))),
+            options: (self.record_bytes == 0)
+                .then(|| self.read_options(ReadMode::Survey(self.limit()))),
         };
         let ended = async {
             self.wait_ended().await;
@@ -235,17 +236,17 @@ impl<'a> FetchState<'a> {
         let draining = self.shard.draining().wait();
         // Do not delay a later request. librdkafka looks up its new group coordinator behind a
         // Fetch, and fails every due offset commit while that takes longer than its retry backoff.
-        let behind = self.context.behind.clone().non_fetch_arrived();
+        let next_request = self.context.behind.clone().non_fetch_arrived();
         or(
-            or(Sleep::until(self.deadline()), behind),
-            or(draining, self.memory_wanted()),
+            or(Sleep::until(self.deadline()), next_request),
+            or(draining, self.memory_contended()),
         )
         .await;
     }
 
     /// As in Kafka, `remote.fetch.max.wait.ms` replaces the client's limit, but it delays no records.
     fn deadline(&self) -> Instant {
-        match self.loading > 0 && self.held == 0 {
+        match self.loading > 0 && self.record_bytes == 0 {
             true => {
                 self.context.received_at
                     + self.shard.tiering().settings().fetch_max_wait.min(MAX_WAIT)
@@ -256,8 +257,8 @@ impl<'a> FetchState<'a> {
 
     /// Resolves when this Fetch holds records and another one waits for memory. Waiting for
     /// `min_bytes` must not starve other consumers.
-    async fn memory_wanted(&self) {
-        if self.held == 0 {
+    async fn memory_contended(&self) {
+        if self.record_bytes == 0 {
             return std::future::pending().await;
         }
         while self.shard.responses().waiters() == 0 {
@@ -276,20 +277,20 @@ impl<'a> FetchState<'a> {
         let bytes = requested.fold(0, usize::saturating_add).min(self.max_bytes);
         let bytes = bytes.max(MIN_RESERVED).min(budget.limit());
         let reserved = async move { budget.acquire(bytes).await.ok() };
-        let given_up = async {
-            let behind = context.behind.clone().non_fetch_arrived();
-            or(behind, sleep(MAX_MEMORY_WAIT)).await;
+        let cancelled = async {
+            let next_request = context.behind.clone().non_fetch_arrived();
+            or(next_request, sleep(MAX_MEMORY_WAIT)).await;
             None
         };
-        or(reserved, given_up)
+        or(reserved, cancelled)
     }
 
     /// Resolves once it has a few records that need no reservation, so that slow readers who hold
     /// the budget do not stall consumers of small batches.
     async fn small_read(&mut self) {
-        while self.held == 0 && !self.is_urgent {
+        while self.record_bytes == 0 && !self.is_urgent {
             sleep(SMALL_READ_INTERVAL).await;
-            self.read_unreserved(SMALL_READ).await;
+            self.read_unreserved(SMALL_READ_BYTES).await;
         }
     }
 
@@ -311,14 +312,14 @@ impl<'a> FetchState<'a> {
     }
 
     /// Returns what the held records leave of a response's limit.
-    fn rest_of(&self, limit: Limit) -> Limit {
+    fn remaining_limit(&self, limit: Limit) -> Limit {
         Limit {
-            max_bytes: limit.max_bytes.saturating_sub(self.held),
-            at_least_one: limit.at_least_one && self.held == 0,
+            max_bytes: limit.max_bytes.saturating_sub(self.record_bytes),
+            at_least_one: limit.at_least_one && self.record_bytes == 0,
         }
     }
 
-    fn terms(&self, mode: ReadMode) -> ReadOptions {
+    fn read_options(&self, mode: ReadMode) -> ReadOptions {
         ReadOptions {
             mode,
             has_waited: self.has_waited,
@@ -335,14 +336,14 @@ impl<'a> FetchState<'a> {
         if self.due.is_empty() {
             return;
         }
-        let (mut round, rest) = (self.locate_due(), self.rest_of(limit));
+        let (mut round, remaining) = (self.locate_due(), self.remaining_limit(limit));
         let share = match round.by_owner().count() + usize::from(!round.own.is_empty()) {
             0 => return,
             // A single owner keeps the serving order by itself.
-            1 if self.unread == 0 => rest,
+            1 if self.backlog_bytes == 0 => remaining,
             _ if may_be_behind => Limit::default(),
             owners => Limit {
-                max_bytes: rest.max_bytes / owners,
+                max_bytes: remaining.max_bytes / owners,
                 at_least_one: false,
             },
         };
@@ -351,25 +352,25 @@ impl<'a> FetchState<'a> {
 
     /// Fills the response from the backlogs that surveys have found. This may be cancelled.
     async fn read_backlog(&mut self, limit: Limit) {
-        let mut held_before = None;
+        let mut previous_bytes = None;
         // Otherwise, every partition would be read in turn for the last bytes of a full response.
         let min_bytes = self
             .min_bytes
-            .min(limit.max_bytes - limit.max_bytes / UNUSED_PART);
+            .min(limit.max_bytes - limit.max_bytes / MIN_SPACE_DIVISOR);
         loop {
-            let rest = self.rest_of(limit);
+            let remaining = self.remaining_limit(limit);
             let space = Space {
-                bytes: rest.max_bytes,
-                at_least_one: rest.at_least_one,
-                needs_more: self.held < min_bytes.max(1),
+                bytes: remaining.max_bytes,
+                at_least_one: remaining.at_least_one,
+                needs_more: self.record_bytes < min_bytes.max(1),
             };
-            let was_futile = held_before.replace(self.held) == Some(self.held);
+            let was_futile = previous_bytes.replace(self.record_bytes) == Some(self.record_bytes);
             let is_full = |part: usize| !space.needs_more && space.bytes <= limit.max_bytes / part;
-            if is_full(UNUSED_PART) || was_futile && !space.needs_more {
+            if is_full(MIN_SPACE_DIVISOR) || was_futile && !space.needs_more {
                 return;
             }
             let mut candidates = self.candidates(space);
-            if is_full(UNUSED_PART_FOR_DEVICE) {
+            if is_full(MIN_DEVICE_SPACE_DIVISOR) {
                 let in_memory = candidates.iter().take_while(|it| !it.backlog.needs_device);
                 candidates.truncate(in_memory.count());
             }
@@ -419,35 +420,35 @@ impl<'a> FetchState<'a> {
             max_bytes: slot(it.at).max_bytes().saturating_sub(it.records.len()),
             backlog: it.backlog,
         };
-        let mut all: Vec<_> = self
-            .found
+        let mut candidates: Vec<_> = self
+            .results
             .iter()
             .filter(is_candidate)
             .map(candidate)
             .collect();
-        all.sort_by_key(|it| slot(it.at).order);
-        all
+        candidates.sort_by_key(|it| slot(it.at).order);
+        candidates
     }
 
     /// Returns the read that continues after the held records of a slot.
     fn next_read(&self, at: usize, log: LogId) -> PartitionRead {
         let mut read = self.subscription.slot(at).read(at, log);
-        if let Some(held) = self.with_records(at) {
-            read.resume_at = held.next;
-            read.max_bytes = read.max_bytes.saturating_sub(held.records.len());
+        if let Some(result) = self.with_records(at) {
+            read.resume_at = result.next;
+            read.max_bytes = read.max_bytes.saturating_sub(result.records.len());
         }
         read
     }
 
     /// Returns a slot's result if it has records.
     fn with_records(&self, at: usize) -> Option<&PartitionResult> {
-        let found = &self.found[self.subscription.slot(at).result?];
-        (!found.records.is_empty()).then_some(found)
+        let result = &self.results[self.subscription.slot(at).result?];
+        (!result.records.is_empty()).then_some(result)
     }
 
     async fn read(&mut self, mut round: Round, mode: ReadMode) {
         let (interest, reply) = (self.subscription.interest(), self.responses.address());
-        let (terms, mut requested) = (self.terms(mode), 0);
+        let (terms, mut requested) = (self.read_options(mode), 0);
         for reads in round.by_owner() {
             let wanted = reads.iter().map(|(_, read)| *read).collect();
             read_on(
@@ -465,11 +466,11 @@ impl<'a> FetchState<'a> {
                 yield_now().await;
             }
             let results = read_all(self.shard, interest, &round.own, &terms).await;
-            self.take_response(OwnerResponse::Read(results));
+            self.add_response(OwnerResponse::Read(results));
         }
         for _ in 0..requested {
             let response = self.responses.receive().await;
-            self.take_response(response);
+            self.add_response(response);
         }
     }
 
@@ -499,7 +500,7 @@ impl<'a> FetchState<'a> {
         self.due = due;
         let metrics = self.shard.metrics();
         metrics.add(Counter::KafkaPartitionsOwned, round.own.len() as u64);
-        metrics.add(Counter::KafkaPartitionsForeign, round.foreign.len() as u64);
+        metrics.add(Counter::KafkaPartitionsForeign, round.remote.len() as u64);
         round
     }
 
@@ -513,8 +514,12 @@ impl<'a> FetchState<'a> {
             Some(last) if last.0 == slot.topic => last,
             _ => {
                 let caller = self.context.caller();
-                let topic =
-                    names::find_for(self.shard, &caller, Operation::Read, slot.topic.topic_ref());
+                let topic = names::find_authorized(
+                    self.shard,
+                    &caller,
+                    Operation::Read,
+                    slot.topic.topic_ref(),
+                );
                 last.insert((slot.topic.clone(), topic.map_err(|it| it.code)?))
             }
         };
@@ -528,15 +533,17 @@ impl<'a> FetchState<'a> {
         }
     }
 
-    fn take_response(&mut self, response: OwnerResponse) {
+    fn add_response(&mut self, response: OwnerResponse) {
         match response {
             OwnerResponse::Changed => {}
-            OwnerResponse::Delivery(delivery) => self.take_delivery(delivery),
-            OwnerResponse::Read(results) => results.into_iter().for_each(|found| self.take(found)),
+            OwnerResponse::Delivery(delivery) => self.add_delivery(delivery),
+            OwnerResponse::Read(results) => {
+                results.into_iter().for_each(|result| self.take(result))
+            }
         }
     }
 
-    fn take_delivery(
+    fn add_delivery(
         &mut self,
         Delivery {
             from,
@@ -549,37 +556,37 @@ impl<'a> FetchState<'a> {
         self.shard
             .metrics()
             .add(Counter::KafkaPartitionsForeign, results.len() as u64);
-        results.into_iter().for_each(|found| self.take(found));
+        results.into_iter().for_each(|result| self.take(result));
     }
 
-    fn take(&mut self, mut found: PartitionResult) {
-        if self.found.is_empty() {
-            self.found.reserve(self.expected);
+    fn take(&mut self, mut result: PartitionResult) {
+        if self.results.is_empty() {
+            self.results.reserve(self.expected);
         }
-        let slot = self.subscription.slot_mut(found.at);
-        found.backlog.min_read = found.backlog.min_read.max(slot.min_read(found.next));
-        let index = *slot.result.get_or_insert(self.found.len());
-        self.is_urgent |= found.is_urgent();
-        if let Some(before) = self.found.get(index) {
-            self.held -= before.records.len();
+        let slot = self.subscription.slot_mut(result.at);
+        result.backlog.min_read = result.backlog.min_read.max(slot.min_read(result.next));
+        let index = *slot.result.get_or_insert(self.results.len());
+        self.is_urgent |= result.is_urgent();
+        if let Some(before) = self.results.get(index) {
+            self.record_bytes -= before.records.len();
             self.loading -= usize::from(before.is_loading);
-            self.unread -= before.backlog.len.min(MAX_RESPONSE);
+            self.backlog_bytes -= before.backlog.len.min(MAX_RESPONSE);
         }
-        match self.found.get_mut(index) {
-            Some(before) => before.extend(found),
-            None => self.found.push(found),
+        match self.results.get_mut(index) {
+            Some(before) => before.extend(result),
+            None => self.results.push(result),
         }
-        self.held += self.found[index].records.len();
-        self.loading += usize::from(self.found[index].is_loading);
-        self.unread += self.found[index].backlog.len.min(MAX_RESPONSE);
+        self.record_bytes += self.results[index].records.len();
+        self.loading += usize::from(self.results[index].is_loading);
+        self.backlog_bytes += self.results[index].backlog.len.min(MAX_RESPONSE);
     }
 
     /// Records that are in the log count towards `min_bytes` even if the limits keep them out of this response.
-    fn is_enough(&self) -> bool {
-        let available = match self.held {
+    fn is_satisfied(&self) -> bool {
+        let available = match self.record_bytes {
             // An empty response would only make the client ask again at once.
             0 => 0,
-            held => held + self.unread,
+            record_bytes => record_bytes + self.backlog_bytes,
         };
         self.is_urgent || available >= self.min_bytes
     }
@@ -587,17 +594,17 @@ impl<'a> FetchState<'a> {
     /// Applies `max_bytes` in serving order. The reads can exceed it if the first batch was larger
     /// than estimated, because it follows frames that compaction has emptied.
     fn trim(mut self) -> Vec<PartitionResult> {
-        self.found
+        self.results
             .sort_unstable_by_key(|it| self.subscription.slot(it.at).order);
-        let (mut left, mut is_first) = (self.max_bytes, true);
-        for found in &mut self.found {
-            if found.records.len() > left && !is_first {
-                found.records = records::cut(&found.records, left);
+        let (mut remaining, mut is_first) = (self.max_bytes, true);
+        for result in &mut self.results {
+            if result.records.len() > remaining && !is_first {
+                result.records = records::cut(&result.records, remaining);
             }
-            records::join_small_chunks(&mut found.records);
-            is_first &= found.records.is_empty();
-            left = left.saturating_sub(found.records.len());
+            records::join_small_chunks(&mut result.records);
+            is_first &= result.records.is_empty();
+            remaining = remaining.saturating_sub(result.records.len());
         }
-        self.found
+        self.results
     }
 }

@@ -54,29 +54,29 @@ impl Candidate {
 
 /// Returns the reads of the next round. The candidates are in serving order.
 pub(super) fn divide(space: Space, candidates: &[Candidate]) -> Vec<Grant> {
-    let (mut grants, mut left) = (Vec::new(), space.bytes);
+    let (mut grants, mut remaining) = (Vec::new(), space.bytes);
     for candidate in candidates {
         let demand = candidate.demand(space.bytes / candidates.len());
         let grant = Grant {
             at: candidate.at,
-            max_bytes: demand.min(left),
+            max_bytes: demand.min(remaining),
             at_least_one: space.at_least_one && grants.is_empty(),
         };
         let is_needed = space.needs_more && grants.is_empty();
         let is_short = grant.max_bytes < demand;
         if grant.at_least_one {
             let first = candidate.backlog.max_first.unwrap_or(usize::MAX);
-            left = left.saturating_sub(first.max(grant.max_bytes));
+            remaining = remaining.saturating_sub(first.max(grant.max_bytes));
         } else if grant.max_bytes < candidate.min_read() {
             // With `at_least_one`, it becomes the first if the earlier reads return nothing.
             match space.at_least_one || is_short && !is_needed {
                 true => break,
                 false => continue,
             }
-        } else if is_short && !is_needed && candidate.splits_block(left) {
+        } else if is_short && !is_needed && candidate.splits_block(remaining) {
             break;
         } else {
-            left -= grant.max_bytes;
+            remaining -= grant.max_bytes;
         }
         grants.push(grant);
     }

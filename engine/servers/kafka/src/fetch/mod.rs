@@ -42,7 +42,7 @@ use read::ConsumerView;
 pub(super) use read::signed;
 use result::PartitionResult;
 use session::FetchPlan;
-pub(crate) use session::{LastFetch, Sessions, is_in_session, names_all};
+pub(crate) use session::{LastFetch, Sessions, is_full_fetch, is_in_session};
 use subscription::{Subscription, TopicKey};
 
 /// The first version with topic ids.
@@ -81,7 +81,7 @@ pub(super) async fn fetch(
     request.topics = Vec::new();
     request.forgotten_topics_data = Vec::new();
     let response = match &context.charge {
-        Some(charge) if charge.withholds_records() => withheld(sessions, &plan),
+        Some(charge) if charge.withholds_records() => throttled_response(sessions, &plan),
         _ => serve(shard, context, &request, &mut plan).await,
     };
     sessions.keep(&context.last_fetch, plan);
@@ -104,20 +104,20 @@ async fn serve(
         isolation,
         location: location(shard, context, &request.rack_id),
     };
-    let mut found = FetchState::new(shard, context, request, subscription, view)
+    let mut results = FetchState::new(shard, context, request, subscription, view)
         .run()
         .await;
     if !plan.is_incremental {
-        subscription.add_idle_results(&mut found);
-        found.sort_unstable_by_key(|it| subscription.slot(it.at).order);
+        subscription.add_idle_results(&mut results);
+        results.sort_unstable_by_key(|it| subscription.slot(it.at).order);
     }
-    revoked::withhold(shard, context, subscription, &mut found);
-    found.retain_mut(|one| {
-        one.code = known_code(one.code, context.version);
-        subscription.report(one) || !plan.is_incremental
+    revoked::withhold(shard, context, subscription, &mut results);
+    results.retain_mut(|result| {
+        result.code = known_code(result.code, context.version);
+        subscription.report(result) || !plan.is_incremental
     });
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
-    let responses = by_topic(subscription, found, isolation, &mut leaders);
+    let responses = by_topic(subscription, results, isolation, &mut leaders);
     let brokers = leaders.brokers().into_iter();
     let endpoints = brokers.map(|broker| FetchNodeEndpoint {
         node_id: broker.id,
@@ -135,7 +135,7 @@ async fn serve(
 
 /// Returns the empty response for a client that is over its fetch quota (KIP-219). If the request
 /// was to create a session, the client creates it with its next request.
-fn withheld(sessions: &Sessions, plan: &FetchPlan) -> FetchResponse {
+fn throttled_response(sessions: &Sessions, plan: &FetchPlan) -> FetchResponse {
     if !plan.is_incremental {
         sessions.close(plan.session);
         return FetchResponse::default();
@@ -167,32 +167,34 @@ pub(crate) fn isolation(level: i8) -> Isolation {
 
 /// Returns the client's rack and listener if the client may be redirected to a follower.
 fn location(shard: &Shard, context: &RequestContext, rack: &str) -> Option<ConsumerLocation> {
-    let selects = shard.config().replica_selector == ReplicaSelector::Rack;
-    (context.version >= FIRST_WITH_RACK && selects && !rack.is_empty()).then(|| ConsumerLocation {
-        rack: rack.into(),
-        endpoint: Arc::clone(context.listener.endpoint()),
+    let is_rack_aware = shard.config().replica_selector == ReplicaSelector::Rack;
+    (context.version >= FIRST_WITH_RACK && is_rack_aware && !rack.is_empty()).then(|| {
+        ConsumerLocation {
+            rack: rack.into(),
+            endpoint: Arc::clone(context.listener.endpoint()),
+        }
     })
 }
 
 /// Groups consecutive partitions of the same topic into one response element.
 fn by_topic(
     subscription: &Subscription,
-    found: Vec<PartitionResult>,
+    results: Vec<PartitionResult>,
     isolation: Isolation,
     leaders: &mut Leaders<'_>,
 ) -> Vec<FetchableTopicResponse> {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut last: Option<&TopicKey> = None;
-    let mut rest = found.into_iter();
-    while let Some(found) = rest.next() {
-        let item = subscription.slot(found.at);
+    let mut rest = results.into_iter();
+    while let Some(results) = rest.next() {
+        let item = subscription.slot(results.at);
         if last != Some(&item.topic) {
             last = Some(&item.topic);
-            let same = rest
+            let same_topic = rest
                 .as_slice()
                 .iter()
                 .take_while(|it| subscription.slot(it.at).topic == item.topic);
-            let partitions = Vec::with_capacity(1 + same.count());
+            let partitions = Vec::with_capacity(1 + same_topic.count());
             topics.push(match &item.topic {
                 TopicKey::Name(name) => FetchableTopicResponse {
                     topic: name.to_string(),
@@ -208,37 +210,37 @@ fn by_topic(
         }
         let topic = topics.last_mut().expect("an element was just pushed");
         let index = item.requested.partition;
-        let leader = leaders.current_leader_hint(found.code, item.topic.topic_ref(), index);
+        let leader = leaders.current_leader_hint(results.code, item.topic.topic_ref(), index);
         let leader = leader.map(|leader| FetchLeaderIdAndEpoch {
             leader_id: leader.id,
             leader_epoch: leader.epoch,
         });
         topic.partitions.push(PartitionData {
             current_leader: leader.unwrap_or_default(),
-            ..partition(index, found, isolation)
+            ..partition(index, results, isolation)
         });
     }
     topics
 }
 
-fn partition(index: i32, found: PartitionResult, isolation: Isolation) -> PartitionData {
-    let aborted = found.aborted.iter().map(|aborted| AbortedTransaction {
+fn partition(index: i32, result: PartitionResult, isolation: Isolation) -> PartitionData {
+    let aborted = result.aborted.iter().map(|aborted| AbortedTransaction {
         producer_id: aborted.producer.0,
         first_offset: signed(aborted.first),
     });
-    let diverging = found
+    let diverging = result
         .diverging
         .map(|(epoch, end_offset)| FetchEpochEndOffset { epoch, end_offset });
     PartitionData {
         partition_index: index,
-        error_code: found.code as i16,
-        high_watermark: found.high_watermark,
-        last_stable_offset: found.last_stable_offset,
-        log_start_offset: found.log_start,
+        error_code: result.code as i16,
+        high_watermark: result.high_watermark,
+        last_stable_offset: result.last_stable_offset,
+        log_start_offset: result.log_start,
         diverging_epoch: diverging.unwrap_or_default(),
         aborted_transactions: (isolation == Isolation::Committed).then(|| aborted.collect()),
-        preferred_read_replica: signed_id(found.preferred_replica),
-        records: found.records,
+        preferred_read_replica: signed_id(result.preferred_replica),
+        records: result.records,
         ..Default::default()
     }
 }

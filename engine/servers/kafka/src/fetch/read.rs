@@ -80,7 +80,7 @@ pub(super) struct ConsumerView {
 /// The part of a subscription that the shards share.
 pub(super) struct Interest {
     /// The shard that serves the consumer.
-    home: ShardId,
+    consumer_shard: ShardId,
     /// The next read of each partition that the consumer may read. Lock it before `changes`.
     reads: Mutex<IdMap<LogId, PartitionRead>>,
     pub(super) changes: ChangeList<LogId, Waiter>,
@@ -90,7 +90,7 @@ pub(super) struct Interest {
 pub(super) struct Waiter {
     pub(super) reply: Address<OwnerResponse>,
     /// Its options, if another shard may read on its behalf.
-    pub(super) terms: Option<ReadOptions>,
+    pub(super) options: Option<ReadOptions>,
 }
 
 /// What the owner of partitions sends to a Fetch, once for each read request or wait.
@@ -110,9 +110,9 @@ pub(super) struct Delivery {
 }
 
 impl Interest {
-    pub(super) fn new(home: ShardId) -> Arc<Self> {
+    pub(super) fn new(consumer_shard: ShardId) -> Arc<Self> {
         Arc::new(Self {
-            home,
+            consumer_shard,
             reads: Mutex::default(),
             changes: ChangeList::new(),
         })
@@ -136,17 +136,17 @@ impl Watcher for Reporter {
 
     fn changed(&self, log: LogId) {
         if let Some(interest) = self.interest.upgrade()
-            && let Some(Waiter { reply, terms }) = interest.changes.add(log)
+            && let Some(Waiter { reply, options }) = interest.changes.add(log)
             && let Some(shard) = self.shard.upgrade()
         {
-            let Some(terms) = terms.filter(|_| shard.id() != interest.home) else {
+            let Some(options) = options.filter(|_| shard.id() != interest.consumer_shard) else {
                 return reply.send(shard.exchange(), OwnerResponse::Changed);
             };
             // Reading here saves the waiting Fetch a round trip to this shard.
             shard.exchange().post(shard.id(), move |shard| {
                 let owner = Rc::clone(shard);
                 shard.run_or_spawn(async move {
-                    let delivery = deliver(&owner, &interest, &terms).await;
+                    let delivery = deliver(&owner, &interest, &options).await;
                     // If the Fetch has ended, the changes are still listed for the next one.
                     reply.send(owner.exchange(), OwnerResponse::Delivery(delivery));
                 });
@@ -178,8 +178,8 @@ async fn deliver(shard: &Rc<Shard>, interest: &Arc<Interest>, terms: &ReadOption
     let mut requested: Vec<PartitionRead> = Vec::new();
     let inspected = {
         let reads = interest.reads();
-        let own = |log| requested.extend(reads.get(&log).filter(|_| shard.owns(log)));
-        interest.changes.inspect(own)
+        let add_if_local = |log| requested.extend(reads.get(&log).filter(|_| shard.owns(log)));
+        interest.changes.inspect(add_if_local)
     };
     requested.sort_unstable_by_key(|it| it.at);
     requested.dedup_by_key(|it| it.at);
@@ -196,7 +196,7 @@ pub(super) async fn read_all(
     shard: &Rc<Shard>,
     interest: &Arc<Interest>,
     requested: &[PartitionRead],
-    terms: &ReadOptions,
+    options: &ReadOptions,
 ) -> Vec<PartitionResult> {
     let reporter: Rc<dyn Watcher> = Rc::new(Reporter {
         shard: Rc::downgrade(shard),
@@ -205,10 +205,10 @@ pub(super) async fn read_all(
     let reader = ShardReader {
         shard,
         reporter,
-        terms,
-        home: interest.home,
+        options,
+        consumer_shard: interest.consumer_shard,
     };
-    let ReadMode::Survey(mut left) = terms.mode else {
+    let ReadMode::Survey(mut remaining) = options.mode else {
         let reads = requested.iter().map(|it| {
             reader.read(
                 it,
@@ -220,33 +220,33 @@ pub(super) async fn read_all(
         });
         return Box::pin(join::all(reads, CONCURRENT_READS)).await;
     };
-    let mut found = Vec::with_capacity(requested.len());
+    let mut results = Vec::with_capacity(requested.len());
     for requested in requested {
-        let one = reader.read(requested, left).await;
-        left.max_bytes = left.max_bytes.saturating_sub(one.records.len());
-        left.at_least_one &= one.records.is_empty();
-        if one.backlog.len > 0 && one.progress == Progress::Waiting {
+        let result = reader.read(requested, remaining).await;
+        remaining.max_bytes = remaining.max_bytes.saturating_sub(result.records.len());
+        remaining.at_least_one &= result.records.is_empty();
+        if result.backlog.len > 0 && result.progress == Progress::Waiting {
             // Later partitions must not take the space that this one needs.
-            left = Limit::default();
+            remaining = Limit::default();
         }
-        found.push(one);
+        results.push(result);
     }
-    found
+    results
 }
 
 /// Reads and watches partitions of one shard for a Fetch.
 struct ShardReader<'a> {
     shard: &'a Rc<Shard>,
     reporter: Rc<dyn Watcher>,
-    terms: &'a ReadOptions,
+    options: &'a ReadOptions,
     /// The shard that serves the consumer.
-    home: ShardId,
+    consumer_shard: ShardId,
 }
 
 impl ShardReader<'_> {
     async fn read(&self, requested: &PartitionRead, limit: Limit) -> PartitionResult {
-        let one = match self
-            .terms
+        let result = match self
+            .options
             .view
             .reads
             .replica(self.shard, requested.log)
@@ -258,7 +258,7 @@ impl ShardReader<'_> {
             }
             Err(rejection) => Err(rejection.code),
         };
-        one.unwrap_or_else(|code| PartitionResult::rejected(requested.at, code))
+        result.unwrap_or_else(|code| PartitionResult::rejected(requested.at, code))
     }
 
     async fn read_open(
@@ -267,14 +267,14 @@ impl ShardReader<'_> {
         requested: &PartitionRead,
         mut limit: Limit,
     ) -> Result<PartitionResult, ErrorCode> {
-        let (shard, view) = (self.shard, &self.terms.view);
+        let (shard, view) = (self.shard, &self.options.view);
         // Leadership may have moved while the partition was being opened.
         view.reads
             .check(shard, requested.log)
             .map_err(|it| it.code)?;
         let offset = u64::try_from(requested.offset).ok().map(Offset);
         let from = requested.resume_at.or(offset);
-        let is_granted = matches!(self.terms.mode, ReadMode::Granted);
+        let is_granted = matches!(self.options.mode, ReadMode::Granted);
         if !is_granted && !from.is_some_and(|it| needs_no_device(partition, it)) {
             limit = Limit::default();
         }
@@ -291,34 +291,34 @@ impl ShardReader<'_> {
         };
         let fetched = fetch(shard, partition, request).await?;
         let (next, end) = (fetched.portion.end().or(from), fetched.end);
-        let lender = (shard.id() != self.home).then(|| shard.lender());
-        let mut one = PartitionResult::of(requested.at, fetched, lender);
-        let Some(next) = next.filter(|_| !one.is_loading && !one.is_urgent()) else {
-            return Ok(one);
+        let lender = (shard.id() != self.consumer_shard).then(|| shard.lender());
+        let mut result = PartitionResult::from_fetched(requested.at, fetched, lender);
+        let Some(next) = next.filter(|_| !result.is_loading && !result.is_urgent()) else {
+            return Ok(result);
         };
-        let (has_records, too_large) = (!one.records.is_empty(), one.backlog.min_read);
-        one.next = Some(next);
-        one.backlog = backlog(partition, next..end);
-        one.backlog.min_read = one.backlog.min_read.max(too_large);
-        one.progress = match has_records {
+        let (has_records, too_large) = (!result.records.is_empty(), result.backlog.min_read);
+        result.next = Some(next);
+        result.backlog = backlog(partition, next..end);
+        result.backlog.min_read = result.backlog.min_read.max(too_large);
+        result.progress = match has_records {
             true if limit.max_bytes >= requested.max_bytes => Progress::Served,
             false if is_granted && too_large == 0 => Progress::Blocked,
             _ => Progress::Waiting,
         };
-        one.is_stable = next <= end && self.reports_all_changes(partition, offset);
-        if self.terms.has_waited
+        result.is_stable = next <= end && self.reports_all_changes(partition, offset);
+        if self.options.has_waited
             && has_records
             && offset.is_some_and(|it| !partition.reads_remotely(it))
         {
             record_delivery(shard, partition, partition.readable_since());
         }
-        Ok(one)
+        Ok(result)
     }
 
     /// Returns whether the partition needs no further survey until it notifies its watchers.
     fn reports_all_changes(&self, partition: &Partition, offset: Option<Offset>) -> bool {
         // A redirection depends on the followers' progress, which watchers are not told.
-        let location = self.terms.view.location.as_ref();
+        let location = self.options.view.location.as_ref();
         let may_redirect = location.is_some_and(|it| it.may_be_redirected(self.shard, partition));
         // Remote records keep their memory until the partition is read at a later offset.
         let is_remote = offset.is_some_and(|it| partition.is_remote(it));

@@ -29,11 +29,11 @@ const LENGTH_AT: usize = 8;
 
 /// Returns the non-empty batches of these runs. If all are empty, returns the last one, so that the
 /// client advances to the end. With a `lender`, any shard may drop the result.
-pub(super) fn of(runs: &[Run], lender: Option<&Lender>) -> RecordSet {
+pub(super) fn from_runs(runs: &[Run], lender: Option<&Lender>) -> RecordSet {
     let (mut records, mut has_pages) = (RecordSet::default(), false);
     let mut rest = runs;
     while !rest.is_empty() {
-        let small = copied_together(rest);
+        let small = copied_run_count(rest);
         if small > 0 {
             records.push(copy(&rest[..small]));
             rest = &rest[small..];
@@ -61,7 +61,7 @@ fn batches(run: &Run) -> impl Iterator<Item = Range<usize>> {
 }
 
 /// Returns the number of leading runs that are copied into one buffer.
-fn copied_together(runs: &[Run]) -> usize {
+fn copied_run_count(runs: &[Run]) -> usize {
     let mut len = 0;
     let fits = |run: &&Run| {
         let has_room = len < BUFFER_LEN;
@@ -127,8 +127,8 @@ mod tests {
 
     fn batch(len: usize) -> Vec<u8> {
         let mut bytes = vec![7; len];
-        let rest = u32::try_from(len - LENGTH_AT - 4).unwrap();
-        bytes[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&rest.to_be_bytes());
+        let batch_len = u32::try_from(len - LENGTH_AT - 4).unwrap();
+        bytes[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&batch_len.to_be_bytes());
         bytes
     }
 

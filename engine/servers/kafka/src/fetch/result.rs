@@ -47,33 +47,33 @@ pub(super) enum Progress {
 }
 
 impl PartitionResult {
-    pub(super) fn of(at: usize, fetched: Fetched, lender: Option<&Lender>) -> Self {
-        let mut found = Self {
+    pub(super) fn from_fetched(at: usize, fetched: Fetched, lender: Option<&Lender>) -> Self {
+        let mut result = Self {
             high_watermark: signed(fetched.high_watermark),
             last_stable_offset: signed(fetched.last_stable_offset),
             log_start: signed(fetched.log_start),
             ..Self::rejected(at, ErrorCode::None)
         };
         match fetched.portion {
-            Portion::Nothing => {}
-            Portion::TooLarge(len) => found.backlog.min_read = len,
-            Portion::Loading => found.is_loading = true,
+            Portion::Empty => {}
+            Portion::TooLarge(len) => result.backlog.min_read = len,
+            Portion::Loading => result.is_loading = true,
             Portion::OffsetsUnknown => {
-                found = Self {
+                result = Self {
                     is_loading: true,
                     ..Self::rejected(at, ErrorCode::None)
                 }
             }
             Portion::Frames { runs, aborted } => {
-                found.records = records::of(&runs, lender);
-                found.aborted = aborted;
+                result.records = records::from_runs(&runs, lender);
+                result.aborted = aborted;
             }
             Portion::Diverging(epoch, end) => {
-                found.diverging = Some((signed_epoch(epoch), signed(end)));
+                result.diverging = Some((signed_epoch(epoch), signed(end)));
             }
-            Portion::Nearer(broker) => found.preferred_replica = Some(broker),
+            Portion::Nearer(broker) => result.preferred_replica = Some(broker),
         }
-        found
+        result
     }
 
     pub(super) fn rejected(at: usize, code: ErrorCode) -> Self {

@@ -14,19 +14,19 @@ pub(super) fn withhold(
     shard: &Shard,
     context: &RequestContext,
     subscription: &Subscription,
-    found: &mut [PartitionResult],
+    results: &mut [PartitionResult],
 ) {
     if shard.access().has_rules(context.rules.as_ref()) {
         return;
     }
     let rules = shard.access().rules();
     let caller = Caller {
-        permissions: rules.as_deref().map(Permissions::of),
+        permissions: rules.as_deref().map(Permissions::uncached),
         ..context.caller()
     };
-    for result in found {
+    for result in results {
         let topic = subscription.slot(result.at).topic.topic_ref();
-        if let Err(rejection) = names::find_for(shard, &caller, Operation::Read, topic) {
+        if let Err(rejection) = names::find_authorized(shard, &caller, Operation::Read, topic) {
             *result = PartitionResult::rejected(result.at, rejection.code);
         }
     }

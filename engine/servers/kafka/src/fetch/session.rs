@@ -102,12 +102,12 @@ impl Sessions {
     /// Applies `request` to its session and returns the partitions to fetch, until [`Self::keep`].
     pub(super) fn open(
         &self,
-        home: ShardId,
+        consumer_shard: ShardId,
         last: &LastFetch,
         request: &FetchRequest,
         by_id: bool,
     ) -> Result<FetchPlan, ErrorCode> {
-        if !names_all(request) {
+        if !is_full_fetch(request) {
             return Ok(FetchPlan {
                 subscription: self.resume(request, by_id)?,
                 session: request.session_id,
@@ -115,16 +115,17 @@ impl Sessions {
             });
         }
         self.close(request.session_id);
-        let kept = last
+        let cached = last
             .partitions
             .take()
-            .map(|(kept, _)| kept)
+            .map(|(cached, _)| cached)
             .filter(|it| it.by_id == by_id);
-        let mut subscription = kept.unwrap_or_else(|| Box::new(Subscription::new(home, by_id)));
+        let mut subscription =
+            cached.unwrap_or_else(|| Box::new(Subscription::new(consumer_shard, by_id)));
         subscription.replace(request);
         let session = match (request.session_epoch, subscription.len()) {
             (INITIAL_EPOCH, partitions @ 1..) => {
-                self.begin(partitions.max(subscription.capacity() / 2))
+                self.create(partitions.max(subscription.capacity() / 2))
             }
             _ => NO_SESSION,
         };
@@ -149,28 +150,28 @@ impl Sessions {
 
     fn resume(&self, request: &FetchRequest, by_id: bool) -> Result<Box<Subscription>, ErrorCode> {
         let mut sessions = self.sessions.borrow_mut();
-        let Some(known) = sessions.get_mut(&request.session_id) else {
+        let Some(session) = sessions.get_mut(&request.session_id) else {
             return Err(ErrorCode::FetchSessionIdNotFound);
         };
-        if request.session_epoch != known.epoch {
+        if request.session_epoch != session.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if known
+        if session
             .subscription
             .as_ref()
             .is_some_and(|it| it.by_id != by_id)
         {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        if let Some(mut subscription) = known.subscription.take() {
+        if let Some(mut subscription) = session.subscription.take() {
             subscription.update(request);
             // Forgotten partitions leave their memory behind, so the largest size counts.
-            let added = subscription.len().saturating_sub(known.partitions);
+            let added = subscription.len().saturating_sub(session.partitions);
             if self.partitions.get() + added <= MAX_PARTITIONS {
                 self.partitions.set(self.partitions.get() + added);
-                known.partitions += added;
-                known.epoch = next_epoch(known.epoch);
-                known.used = millrace_runtime::now();
+                session.partitions += added;
+                session.epoch = next_epoch(session.epoch);
+                session.used = millrace_runtime::now();
                 return Ok(subscription);
             }
         }
@@ -181,8 +182,8 @@ impl Sessions {
     }
 
     /// Creates a session and returns its id, or `NO_SESSION` if the cache is full.
-    fn begin(&self, partitions: usize) -> i32 {
-        if !self.has_room(partitions) {
+    fn create(&self, partitions: usize) -> i32 {
+        if !self.has_capacity(partitions) {
             return NO_SESSION;
         }
         let session = Session {
@@ -203,7 +204,7 @@ impl Sessions {
         }
     }
 
-    fn has_room(&self, partitions: usize) -> bool {
+    fn has_capacity(&self, partitions: usize) -> bool {
         let fits = |sessions: &Self| {
             sessions.sessions.borrow().len() < MAX_SESSIONS
                 && sessions.partitions.get() + partitions <= MAX_PARTITIONS
@@ -236,7 +237,7 @@ impl Sessions {
 }
 
 /// Returns whether this is a full fetch request rather than an incremental one.
-pub(crate) fn names_all(request: &FetchRequest) -> bool {
+pub(crate) fn is_full_fetch(request: &FetchRequest) -> bool {
     matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH)
 }
 
@@ -275,7 +276,7 @@ mod tests {
         }
     }
 
-    fn found(at: usize, high_watermark: i64, records: &'static str) -> PartitionResult {
+    fn partition_result(at: usize, high_watermark: i64, records: &'static str) -> PartitionResult {
         PartitionResult {
             code: ErrorCode::None,
             high_watermark,
@@ -292,7 +293,7 @@ mod tests {
     }
 
     /// Finishes a request and returns its session id.
-    fn keep(sessions: &Sessions, plan: FetchPlan) -> i32 {
+    fn finish(sessions: &Sessions, plan: FetchPlan) -> i32 {
         let id = plan.session;
         sessions.keep(&LastFetch::default(), plan);
         id
@@ -309,18 +310,26 @@ mod tests {
     fn a_session_adds_updates_removes_and_rotates_partitions() {
         let sessions = Sessions::default();
         let mut first = open(&sessions, &request(0, 0, &[(0, 5), (1, 5), (2, 5)])).unwrap();
-        let all = [found(0, 9, "x"), found(1, 9, ""), found(2, 9, "")];
-        assert_eq!(all.map(|it| first.subscription.report(&it)), [true; 3]);
-        let id = keep(&sessions, first);
+        let results = [
+            partition_result(0, 9, "x"),
+            partition_result(1, 9, ""),
+            partition_result(2, 9, ""),
+        ];
+        assert_eq!(results.map(|it| first.subscription.report(&it)), [true; 3]);
+        let id = finish(&sessions, first);
         assert_ne!(id, 0);
         let mut second = open(&sessions, &request(id, 1, &[(0, 6)])).unwrap();
         assert_eq!(order(&mut second), [(1, 5), (2, 5), (0, 6)]);
-        let updates = [found(1, 9, ""), found(2, 10, ""), found(0, 9, "y")];
+        let updates = [
+            partition_result(1, 9, ""),
+            partition_result(2, 10, ""),
+            partition_result(0, 9, "y"),
+        ];
         assert_eq!(
             updates.map(|it| second.subscription.report(&it)),
             [false, true, true]
         );
-        keep(&sessions, second);
+        finish(&sessions, second);
         let mut third = request(id, 2, &[]);
         third.forgotten_topics_data = vec![ForgottenTopic {
             topic: "t".to_owned(),
@@ -336,7 +345,7 @@ mod tests {
     fn session_epochs_are_validated_and_sessions_close() {
         let sessions = Sessions::default();
         let fetch = |id, epoch| {
-            open(&sessions, &request(id, epoch, &[(0, 0)])).map(|it| keep(&sessions, it))
+            open(&sessions, &request(id, epoch, &[(0, 0)])).map(|it| finish(&sessions, it))
         };
         let id = fetch(0, 0).unwrap();
         assert_eq!(fetch(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
@@ -365,8 +374,8 @@ mod tests {
         for _ in 0..MAX_SESSIONS {
             assert_ne!(begin().session, 0);
         }
-        let beyond = begin();
-        assert_eq!((beyond.session, beyond.subscription.len()), (0, 1));
+        let over_limit = begin();
+        assert_eq!((over_limit.session, over_limit.subscription.len()), (0, 1));
     }
 
     #[test]

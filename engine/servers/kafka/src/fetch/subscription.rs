@@ -84,7 +84,7 @@ struct Reader {
 }
 
 impl Subscription {
-    pub(super) fn new(home: ShardId, by_id: bool) -> Self {
+    pub(super) fn new(consumer_shard: ShardId, by_id: bool) -> Self {
         Self {
             by_id,
             slots: Slab::new(),
@@ -93,7 +93,7 @@ impl Subscription {
             candidates: Vec::new(),
             duplicates: Vec::new(),
             reader: None,
-            interest: Interest::new(home),
+            interest: Interest::new(consumer_shard),
         }
     }
 
@@ -151,13 +151,14 @@ impl Subscription {
             .rules
             .as_ref()
             .map_or_else(Weak::new, Arc::downgrade);
-        if !matches!(&self.reader, Some((known, its)) if *known == reader && its.ptr_eq(&rules)) {
+        if !matches!(&self.reader, Some((current, current_rules)) if *current == reader && current_rules.ptr_eq(&rules))
+        {
             self.reader = Some((reader, rules));
-            self.make_all_due();
+            self.mark_all_due();
         }
     }
 
-    pub(super) fn make_all_due(&mut self) {
+    pub(super) fn mark_all_due(&mut self) {
         self.candidates.clear();
         for (at, slot) in &mut self.slots {
             slot.is_current = false;
@@ -196,27 +197,27 @@ impl Subscription {
     }
 
     /// Records a partition's final result. Returns whether an incremental response must include it.
-    pub(super) fn report(&mut self, found: &PartitionResult) -> bool {
-        let slot = &mut self.slots[found.at];
-        let offsets = (found.code == ErrorCode::None).then_some(Offsets {
-            high_watermark: found.high_watermark,
-            last_stable_offset: found.last_stable_offset,
-            log_start: found.log_start,
+    pub(super) fn report(&mut self, result: &PartitionResult) -> bool {
+        let slot = &mut self.slots[result.at];
+        let offsets = (result.code == ErrorCode::None).then_some(Offsets {
+            high_watermark: result.high_watermark,
+            last_stable_offset: result.last_stable_offset,
+            log_start: result.log_start,
         });
         let has_moved = std::mem::replace(&mut slot.reported, offsets) != offsets;
-        (slot.next, slot.result) = (found.next, None);
-        slot.backlog = match found.records.is_empty() {
-            true => found.backlog,
+        (slot.next, slot.result) = (result.next, None);
+        slot.backlog = match result.records.is_empty() {
+            true => result.backlog,
             false => Backlog::default(),
         };
-        slot.is_current = found.is_stable && slot.backlog.len == found.backlog.len;
+        slot.is_current = result.is_stable && slot.backlog.len == result.backlog.len;
         if !slot.is_idle() {
-            self.candidates.push(found.at);
+            self.candidates.push(result.at);
         }
-        if !found.records.is_empty() {
-            self.move_to_end(found.at);
+        if !result.records.is_empty() {
+            self.move_to_end(result.at);
         }
-        has_moved || found.is_urgent() || !found.records.is_empty()
+        has_moved || result.is_urgent() || !result.records.is_empty()
     }
 
     /// Drops what only the finished request needed.
@@ -243,10 +244,10 @@ impl Subscription {
     }
 
     /// Adds the results of the partitions that were not read, because a full response names all.
-    pub(super) fn add_idle_results(&self, found: &mut Vec<PartitionResult>) {
-        found.reserve_exact(self.slots.len() - found.len());
+    pub(super) fn add_idle_results(&self, results: &mut Vec<PartitionResult>) {
+        results.reserve_exact(self.slots.len() - results.len());
         for (at, slot) in self.slots.iter().filter(|(_, slot)| slot.result.is_none()) {
-            found.push(slot.last_result(at));
+            results.push(slot.last_result(at));
         }
     }
 
@@ -312,10 +313,10 @@ impl Subscription {
         self.next_order += 1;
     }
 
-    fn remove_where(&mut self, is_gone: impl Fn(&Slot) -> bool) {
-        let gone = self.slots.iter().filter(|(_, slot)| is_gone(slot));
-        let gone: Vec<usize> = gone.map(|(at, _)| at).collect();
-        gone.into_iter().for_each(|at| self.remove(at));
+    fn remove_where(&mut self, should_remove: impl Fn(&Slot) -> bool) {
+        let removed = self.slots.iter().filter(|(_, slot)| should_remove(slot));
+        let removed: Vec<usize> = removed.map(|(at, _)| at).collect();
+        removed.into_iter().for_each(|at| self.remove(at));
     }
 
     fn remove(&mut self, at: usize) {

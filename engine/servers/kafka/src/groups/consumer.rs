@@ -15,7 +15,7 @@ use super::super::context::RequestContext;
 use super::{call_group, failure};
 
 /// The first version in which members generate their own ids.
-const FIRST_WITH_OWN_IDS: i16 = 1;
+const FIRST_WITH_CLIENT_MEMBER_IDS: i16 = 1;
 
 /// Handles ConsumerGroupHeartbeat.
 pub(in super::super) async fn consumer_group_heartbeat(
@@ -23,18 +23,18 @@ pub(in super::super) async fn consumer_group_heartbeat(
     context: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    let illegal = |message: &str| {
+    let invalid = |message: &str| {
         rejected(Failure {
             code: ErrorCode::InvalidRequest,
             message: Some(message.to_owned()),
         })
     };
     // With a broker-generated id, a lost response would leave an orphaned member (KIP-1082).
-    if context.version >= FIRST_WITH_OWN_IDS && request.member_id.is_empty() {
-        return illegal("the member id is empty");
+    if context.version >= FIRST_WITH_CLIENT_MEMBER_IDS && request.member_id.is_empty() {
+        return invalid("the member id is empty");
     }
-    let Ok(owned) = request.topic_partitions.map(owned).transpose() else {
-        return illegal("the partition number is negative");
+    let Ok(owned) = request.topic_partitions.map(owned_partitions).transpose() else {
+        return invalid("the partition number is negative");
     };
     let heartbeat = ConsumerHeartbeat {
         group: request.group_id,
@@ -60,14 +60,14 @@ pub(in super::super) async fn consumer_group_heartbeat(
             member_id: Some(member),
             member_epoch,
             heartbeat_interval_ms: i32::try_from(heartbeat_interval_ms).unwrap_or(i32::MAX),
-            assignment: assignment.map(assigned),
+            assignment: assignment.map(assignment_to_wire),
             ..ConsumerGroupHeartbeatResponse::default()
         },
         other => rejected(failure(other)),
     }
 }
 
-fn owned(
+fn owned_partitions(
     topics: Vec<ConsumerGroupHeartbeatRequestTopicPartitions>,
 ) -> Result<Vec<OwnedPartitions>, std::num::TryFromIntError> {
     let topics = topics.into_iter().map(|topic| {
@@ -83,7 +83,7 @@ fn owned(
     topics.collect()
 }
 
-fn assigned(assignment: Vec<OwnedPartitions>) -> ConsumerGroupHeartbeatAssignment {
+fn assignment_to_wire(assignment: Vec<OwnedPartitions>) -> ConsumerGroupHeartbeatAssignment {
     let topics = assignment.into_iter();
     let topics = topics.map(|topic| ConsumerGroupHeartbeatResponseTopicPartitions {
         topic_id: topic.topic,

@@ -32,9 +32,18 @@ macro_rules! handler {
         ) -> $response {
             let (mut response, mut pace) = ($response::default(), shard.pace());
             for group_id in distinct(request.group_ids, String::clone) {
-                let (group, only) = (group_id.clone(), Some($kind));
+                let (group, required_type) = (group_id.clone(), Some($kind));
                 let mut entry = $entry::default();
-                match call_group(shard, context, Request::Describe { group, only }).await {
+                match call_group(
+                    shard,
+                    context,
+                    Request::Describe {
+                        group,
+                        required_type,
+                    },
+                )
+                .await
+                {
                     Response::Described(group) => {
                         entry.group_state = group.state.name().into();
                         entry.group_epoch = group.epoch;

@@ -27,11 +27,11 @@ pub(in super::super) async fn describe_groups(
     for group in distinct(request.groups, String::clone) {
         let describe = Request::Describe {
             group: group.clone(),
-            only: Some(GroupType::Classic),
+            required_type: Some(GroupType::Classic),
         };
         let mut entry = match call_group(shard, context, describe).await {
             Response::Described(group) => described_group(group),
-            other => undescribed(group, failure(other), context.version),
+            other => error_entry(group, failure(other), context.version),
         };
         let is_requested = request.include_authorized_operations;
         entry.authorized_operations = operations(context, &entry.group_id, is_requested);
@@ -66,7 +66,7 @@ fn described_group(group: groups::DescribedGroup) -> DescribedGroup {
 }
 
 /// Builds an error entry. Up to version 5, a missing group is reported as `Dead` without an error.
-fn undescribed(group: String, failure: groups::Failure, version: i16) -> DescribedGroup {
+fn error_entry(group: String, failure: groups::Failure, version: i16) -> DescribedGroup {
     let is_missing = failure.code == ErrorCode::GroupIdNotFound;
     let code = match is_missing && version < 6 {
         true => ErrorCode::None,
@@ -105,7 +105,7 @@ pub(in super::super) async fn list_groups(
     let mut types = NameFilter::new(&request.types_filter);
     let entry = |group: groups::ListedGroup| {
         let (state, kind) = (group.state.name(), group.group_type.name());
-        (states.passes(state) && types.passes(kind)).then(|| ListedGroup {
+        (states.matches(state) && types.matches(kind)).then(|| ListedGroup {
             group_id: group.group,
             protocol_type: group.protocol_type,
             group_state: state.to_owned(),
@@ -120,22 +120,22 @@ pub(in super::super) async fn list_groups(
 
 /// A filter of ListGroups. It is searched once for each state or type, not once for each group.
 struct NameFilter<'a> {
-    wanted: &'a [String],
-    verdicts: BTreeMap<&'static str, bool>,
+    names: &'a [String],
+    cache: BTreeMap<&'static str, bool>,
 }
 
 impl<'a> NameFilter<'a> {
     fn new(requested: &'a [String]) -> Self {
-        let verdicts = BTreeMap::new();
+        let cache = BTreeMap::new();
         Self {
-            wanted: requested,
-            verdicts,
+            names: requested,
+            cache,
         }
     }
 
-    fn passes(&mut self, name: &'static str) -> bool {
-        let is_named = || self.wanted.iter().any(|it| it.eq_ignore_ascii_case(name));
-        self.wanted.is_empty() || *self.verdicts.entry(name).or_insert_with(is_named)
+    fn matches(&mut self, name: &'static str) -> bool {
+        let is_listed = || self.names.iter().any(|it| it.eq_ignore_ascii_case(name));
+        self.names.is_empty() || *self.cache.entry(name).or_insert_with(is_listed)
     }
 }
 

@@ -163,9 +163,12 @@ pub(in super::super) async fn heartbeat(
     let response = match context.tolerates_holds {
         false => groups::call(shard, &caller, request).await,
         true => {
-            let behind = &context.behind;
-            let (came, ended) = (behind.clone().arrived(), behind.clone().ended());
-            let pending = groups::call_until(shard, &caller, request, came);
+            let later_requests = &context.behind;
+            let (arrived, ended) = (
+                later_requests.clone().arrived(),
+                later_requests.clone().ended(),
+            );
+            let pending = groups::call_until(shard, &caller, request, arrived);
             // Withdraw the request if the client disconnects: it may not tolerate the wait, and the
             // coordinator needs to know.
             let hung_up = async {
@@ -219,13 +222,13 @@ pub(in super::super) async fn leave_group(
             Vec::new(),
         ),
         Response::Left(codes) => {
-            let left = members.into_iter().zip(codes);
-            let left = left.map(|(member, code)| MemberResponse {
+            let results = members.into_iter().zip(codes);
+            let results = results.map(|(member, code)| MemberResponse {
                 member_id: member.member,
                 group_instance_id: member.instance,
                 error_code: code as i16,
             });
-            (ErrorCode::None, left.collect())
+            (ErrorCode::None, results.collect())
         }
         other => (failure(other).code, Vec::new()),
     };

@@ -97,9 +97,9 @@ fn failure(response: Response) -> Failure {
 }
 
 /// Returns whether the topic has this partition.
-fn exists(shard: &Shard, topic: &str, partition: u32) -> bool {
+fn partition_exists(shard: &Shard, topic: &str, partition: u32) -> bool {
     let cluster = shard.metadata().cluster();
     cluster
-        .topic_named(topic)
+        .topic_by_name(topic)
         .is_some_and(|topic| partition < partition_count(topic))
 }

@@ -25,7 +25,7 @@ use millrace_shard::shard::pace::offload;
 use super::super::cluster::epoch;
 use super::super::context::RequestContext;
 use super::super::guard::{self, Verdict};
-use super::{call_group, exists, failure};
+use super::{call_group, failure, partition_exists};
 
 /// Wire value for an unknown offset or epoch.
 const NONE: i32 = -1;
@@ -62,7 +62,7 @@ pub(in super::super) async fn offset_commit(
             let error_code = match requested {
                 Ok(offset) => {
                     offsets.push(offset);
-                    TO_BE_COMMITTED
+                    PENDING_CODE
                 }
                 Err(code) => code as i16,
             };
@@ -95,7 +95,7 @@ pub(in super::super) async fn offset_commit(
     let to_be_committed = topics
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions)
-        .filter(|partition| partition.error_code == TO_BE_COMMITTED);
+        .filter(|partition| partition.error_code == PENDING_CODE);
     for partition in to_be_committed {
         let code = codes.next().unwrap_or(ErrorCode::UnknownServerError);
         partition.error_code = code as i16;
@@ -112,7 +112,7 @@ fn name_of(shard: &Shard, id: TopicId) -> Option<String> {
 }
 
 /// Placeholder for the error code that the coordinator will return.
-const TO_BE_COMMITTED: i16 = i16::MIN;
+const PENDING_CODE: i16 = i16::MIN;
 
 pub(super) fn offset_to_commit(
     shard: &Shard,
@@ -121,7 +121,7 @@ pub(super) fn offset_to_commit(
     committed: CommittedOffset,
 ) -> Result<AlterOffsets, ErrorCode> {
     let partition = u32::try_from(partition).ok();
-    let partition = partition.filter(|partition| exists(shard, topic, *partition));
+    let partition = partition.filter(|partition| partition_exists(shard, topic, *partition));
     let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok(AlterOffsets {
         topic: topic.to_owned(),
@@ -160,7 +160,7 @@ pub(in super::super) async fn offset_fetch(
     if context.version < 8 {
         let topics = request
             .topics
-            .map(|topics| topics.into_iter().map(named).collect());
+            .map(|topics| topics.into_iter().map(topic_partitions).collect());
         let fetch = fetch(request.group_id, None, NONE, topics, require_stable);
         let (fetched, version) = (call(shard, context, fetch).await, context.version);
         let items = fetched.as_ref().map_or(0, Vec::len);
@@ -206,7 +206,7 @@ async fn fetch_group_by_ids(
     let mut fetched = fetch_group(shard, context, group, require_stable).await;
     let with_id = |topic: OffsetFetchResponseTopics| {
         let cluster = shard.metadata().cluster();
-        let current = || Some(cluster.topic_named(&topic.name)?.id);
+        let current = || Some(cluster.topic_by_name(&topic.name)?.id);
         let topic_id = ids.get(&topic.name).copied().or_else(current)?;
         Some(OffsetFetchResponseTopics { topic_id, ..topic })
     };
@@ -227,7 +227,7 @@ fn unknown_topic_id(topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopic
     OffsetFetchResponseTopics {
         name: topic.name,
         topic_id: topic.topic_id,
-        partitions: guard::each(topic.partition_indexes, partition),
+        partitions: guard::map_items(topic.partition_indexes, partition),
     }
 }
 
@@ -240,8 +240,8 @@ async fn fetch_group(
     let group_id = group.group_id.clone();
     let topics = group.topics.map(|topics| {
         let topics = topics.into_iter();
-        let named = topics.map(|topic| (topic.name, numbers(topic.partition_indexes)));
-        named.collect()
+        let requested = topics.map(|topic| (topic.name, numbers(topic.partition_indexes)));
+        requested.collect()
     });
     let (member, epoch) = (group.member_id, group.member_epoch);
     let fetch = fetch(group.group_id, member, epoch, topics, require_stable);
@@ -294,7 +294,7 @@ fn fetch(
     }
 }
 
-fn named(topic: OffsetFetchRequestTopic) -> (String, Vec<u32>) {
+fn topic_partitions(topic: OffsetFetchRequestTopic) -> (String, Vec<u32>) {
     (topic.name, numbers(topic.partition_indexes))
 }
 
@@ -309,7 +309,7 @@ fn numbers(partitions: Vec<i32>) -> Vec<u32> {
 fn single_response(fetched: Fetched, version: i16) -> OffsetFetchResponse {
     let (offsets, code) = match fetched {
         Ok(offsets) => (offsets, ErrorCode::None),
-        Err((code, topics)) if version < 2 => (nothing_but(code, topics), ErrorCode::None),
+        Err((code, topics)) if version < 2 => (error_offsets(code, topics), ErrorCode::None),
         Err((code, _)) => (Vec::new(), code),
     };
     OffsetFetchResponse {
@@ -322,8 +322,8 @@ fn single_response(fetched: Fetched, version: i16) -> OffsetFetchResponse {
     }
 }
 
-fn nothing_but(error: ErrorCode, topics: Topics) -> Vec<DescribedOffset> {
-    let all = topics.into_iter().flat_map(|(topic, partitions)| {
+fn error_offsets(error: ErrorCode, topics: Topics) -> Vec<DescribedOffset> {
+    let offsets = topics.into_iter().flat_map(|(topic, partitions)| {
         let offset = move |partition| DescribedOffset {
             topic: topic.clone(),
             partition,
@@ -332,13 +332,13 @@ fn nothing_but(error: ErrorCode, topics: Topics) -> Vec<DescribedOffset> {
         };
         partitions.into_iter().map(offset)
     });
-    all.collect()
+    offsets.collect()
 }
 
-/// Groups consecutive offsets by topic and converts each group with `make`.
+/// Groups consecutive offsets by topic and converts each group with `build`.
 fn by_topic<T>(
     offsets: Vec<DescribedOffset>,
-    make: impl Fn(String, Vec<DescribedOffset>) -> T,
+    build: impl Fn(String, Vec<DescribedOffset>) -> T,
 ) -> Vec<T> {
     let mut topics: Vec<(String, Vec<DescribedOffset>)> = Vec::new();
     for offset in offsets {
@@ -348,7 +348,7 @@ fn by_topic<T>(
         }
     }
     let topics = topics.into_iter();
-    topics.map(|(name, offsets)| make(name, offsets)).collect()
+    topics.map(|(name, offsets)| build(name, offsets)).collect()
 }
 
 fn partition(offset: DescribedOffset) -> OffsetFetchResponsePartition {
@@ -393,7 +393,7 @@ pub(in super::super) async fn offset_delete(
     for topic in &request.topics {
         for partition in &topic.partitions {
             let number = u32::try_from(partition.partition_index).ok();
-            let number = number.filter(|number| exists(shard, &topic.name, *number));
+            let number = number.filter(|number| partition_exists(shard, &topic.name, *number));
             partitions.extend(number.map(|number| (topic.name.clone(), number)));
         }
     }
@@ -441,8 +441,8 @@ pub(crate) fn authorize_offset_commit(
     request: &mut OffsetCommitRequest,
 ) -> Verdict {
     let response = |denied: Vec<OffsetCommitRequestTopic>, error_code: i16| {
-        let topics = guard::each(denied, |topic| OffsetCommitResponseTopic {
-            partitions: guard::each(topic.partitions, |it| OffsetCommitResponsePartition {
+        let topics = guard::map_items(denied, |topic| OffsetCommitResponseTopic {
+            partitions: guard::map_items(topic.partitions, |it| OffsetCommitResponsePartition {
                 partition_index: it.partition_index,
                 error_code,
             }),
@@ -457,7 +457,7 @@ pub(crate) fn authorize_offset_commit(
     if let Err(code) = guard::may_read_group(caller, &request.group_id) {
         return guard::reject(response(std::mem::take(&mut request.topics), code));
     }
-    let denied = guard::take(&mut request.topics, |topic| {
+    let denied = guard::take_denied(&mut request.topics, |topic| {
         let may_read = |name: &str| caller.has_permission(Operation::Read, Resource::topic(name));
         match topic.name.is_empty() {
             // The handler reports an unknown id, which reveals nothing because ids cannot be guessed.
@@ -465,7 +465,7 @@ pub(crate) fn authorize_offset_commit(
             false => may_read(&topic.name),
         }
     });
-    guard::withhold(response(denied, guard::TOPIC_DENIED))
+    guard::allow_partially(response(denied, guard::TOPIC_DENIED))
 }
 
 /// Authorizes the group and topics of an OffsetDelete request.
@@ -473,21 +473,23 @@ pub(crate) fn authorize_offset_delete(
     caller: &Caller<'_>,
     request: &mut OffsetDeleteRequest,
 ) -> Verdict {
-    if let Err(rejection) = caller.may(Operation::Delete, Resource::group(&request.group_id)) {
+    if let Err(rejection) = caller.authorize(Operation::Delete, Resource::group(&request.group_id))
+    {
         return guard::reject(OffsetDeleteResponse {
             error_code: rejection.code as i16,
             ..Default::default()
         });
     }
-    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
-    let topics = guard::each(denied, |topic| OffsetDeleteResponseTopic {
-        partitions: guard::each(topic.partitions, |it| OffsetDeleteResponsePartition {
+    let denied =
+        guard::take_denied_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    let topics = guard::map_items(denied, |topic| OffsetDeleteResponseTopic {
+        partitions: guard::map_items(topic.partitions, |it| OffsetDeleteResponsePartition {
             partition_index: it.partition_index,
             error_code: guard::TOPIC_DENIED,
         }),
         name: topic.name,
     });
-    guard::withhold(OffsetDeleteResponse {
+    guard::allow_partially(OffsetDeleteResponse {
         topics,
         ..Default::default()
     })

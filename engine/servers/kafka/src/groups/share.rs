@@ -37,7 +37,7 @@ pub(crate) async fn share_group_heartbeat(
             member_id: Some(member),
             member_epoch,
             heartbeat_interval_ms: i32::try_from(heartbeat_interval_ms).unwrap_or(i32::MAX),
-            assignment: assignment.map(assigned),
+            assignment: assignment.map(assignment_to_wire),
             ..Default::default()
         },
         other => {
@@ -51,7 +51,7 @@ pub(crate) async fn share_group_heartbeat(
     }
 }
 
-fn assigned(assignment: Vec<OwnedPartitions>) -> ShareGroupHeartbeatAssignment {
+fn assignment_to_wire(assignment: Vec<OwnedPartitions>) -> ShareGroupHeartbeatAssignment {
     let topic = |owned: OwnedPartitions| ShareGroupHeartbeatTopicPartitions {
         topic_id: owned.topic,
         partitions: numbers(owned.partitions),

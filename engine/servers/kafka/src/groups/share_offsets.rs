@@ -23,7 +23,7 @@ use crate::context::RequestContext;
 use crate::distinct::distinct;
 
 /// Maximum partitions that a request may name. Each takes a copy of its topic's name.
-const MAX_NAMED_PARTITIONS: usize = 50_000;
+const MAX_REQUESTED_PARTITIONS: usize = 50_000;
 
 const NO_TOPIC_ID: TopicId = TopicId([0; 16]);
 
@@ -33,16 +33,16 @@ pub(crate) async fn describe_share_group_offsets(
     context: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let named = request
+    let requested = request
         .groups
         .iter()
         .flat_map(|group| group.topics.iter().flatten());
-    let checked = check_size(named.map(|topic| (&topic.topic_name, topic.partitions.len())));
+    let checked = check_size(requested.map(|topic| (&topic.topic_name, topic.partitions.len())));
     let (mut groups, mut pace) = (Vec::new(), shard.pace());
     for group in distinct(request.groups, |group| group.group_id.clone()) {
         pace.step().await;
         let group_id = group.group_id.clone();
-        let (topics, error_code, error_message) = parts(match checked.clone() {
+        let (topics, error_code, error_message) = split_result(match checked.clone() {
             Ok(()) => describe(shard, context, group).await,
             Err(rejection) => Err(rejection),
         });
@@ -64,7 +64,7 @@ async fn describe(
     context: &RequestContext,
     group: DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Rejection> {
-    let numbers = |all: Vec<i32>| all.into_iter().map(i32::cast_unsigned).collect();
+    let numbers = |indexes: Vec<i32>| indexes.into_iter().map(i32::cast_unsigned).collect();
     let topics = group.topics.map(|topics| {
         let topics = topics.into_iter();
         topics
@@ -84,7 +84,7 @@ async fn describe(
 }
 
 fn described_partition(offset: &ShareOffset) -> DescribeShareGroupOffsetsResponsePartition {
-    let (statistics, error_code, error_message) = parts(offset.statistics.clone());
+    let (statistics, error_code, error_message) = split_result(offset.statistics.clone());
     DescribeShareGroupOffsetsResponsePartition {
         partition_index: offset.partition.cast_signed(),
         start_offset: statistics.map_or(-1, |it| it.start.cast_signed()),
@@ -101,7 +101,7 @@ pub(crate) async fn alter_share_group_offsets(
     context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let (responses, error_code, error_message) = parts(alter(shard, context, request).await);
+    let (responses, error_code, error_message) = split_result(alter(shard, context, request).await);
     AlterShareGroupOffsetsResponse {
         error_code,
         error_message,
@@ -137,7 +137,7 @@ async fn alter(
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut results);
         let partitions = partitions.map(|(partition, result)| {
-            let ((), error_code, error_message) = parts(result);
+            let ((), error_code, error_message) = split_result(result);
             AlterShareGroupOffsetsResponsePartition {
                 partition_index: partition.partition_index,
                 error_code,
@@ -159,7 +159,8 @@ pub(crate) async fn delete_share_group_offsets(
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let (responses, error_code, error_message) = parts(delete(shard, context, request).await);
+    let (responses, error_code, error_message) =
+        split_result(delete(shard, context, request).await);
     DeleteShareGroupOffsetsResponse {
         error_code,
         error_message,
@@ -179,7 +180,7 @@ async fn delete(
     let results =
         share_groups::delete_offsets(shard, &caller, &request.group_id, names.clone()).await?;
     let topics = names.into_iter().zip(results).map(|(topic_name, result)| {
-        let ((), error_code, error_message) = parts(result);
+        let ((), error_code, error_message) = split_result(result);
         DeleteShareGroupOffsetsResponseTopic {
             topic_id: topic_id(shard, context, &topic_name),
             topic_name,
@@ -195,9 +196,9 @@ fn check_size<'a>(topics: impl Iterator<Item = (&'a String, usize)>) -> Result<(
     let mut total = 0;
     for (name, partitions) in topics {
         total += partitions.max(1);
-        if name.len() > MAX_TOPIC_NAME_LEN || total > MAX_NAMED_PARTITIONS {
+        if name.len() > MAX_TOPIC_NAME_LEN || total > MAX_REQUESTED_PARTITIONS {
             let message = format!(
-                "the request has a topic name above {MAX_TOPIC_NAME_LEN} bytes, or more than {MAX_NAMED_PARTITIONS} partitions"
+                "the request has a topic name above {MAX_TOPIC_NAME_LEN} bytes, or more than {MAX_REQUESTED_PARTITIONS} partitions"
             );
             return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
@@ -216,7 +217,7 @@ fn topic_id(shard: &Shard, context: &RequestContext, name: &str) -> TopicId {
 }
 
 /// Splits a result into the value, error code and error message of a response.
-fn parts<T: Default>(result: Result<T, Rejection>) -> (T, i16, Option<String>) {
+fn split_result<T: Default>(result: Result<T, Rejection>) -> (T, i16, Option<String>) {
     match result {
         Ok(value) => (value, ErrorCode::None as i16, None),
         Err(rejection) => (T::default(), rejection.code as i16, Some(rejection.message)),

@@ -22,7 +22,7 @@ use super::failure;
 use super::offsets::offset_to_commit;
 
 /// The first version in which the first offset commit implicitly adds the group to the transaction.
-const FIRST_THAT_JOINS: i16 = 5;
+const FIRST_WITH_IMPLICIT_ADD: i16 = 5;
 
 /// Handles TxnOffsetCommit. Unknown partitions are rejected individually; the rest are committed
 /// together.
@@ -53,7 +53,7 @@ pub(in super::super) async fn txn_offset_commit(
     }
     let transaction = InTransaction {
         id: request.transactional_id.into(),
-        flow: match context.version >= FIRST_THAT_JOINS {
+        flow: match context.version >= FIRST_WITH_IMPLICIT_ADD {
             true => TransactionFlow::Tv2,
             false => TransactionFlow::Tv1,
         },
@@ -108,8 +108,8 @@ pub(crate) fn authorize_txn_offset_commit(
     request: &mut TxnOffsetCommitRequest,
 ) -> Verdict {
     let response = |denied: Vec<TxnOffsetCommitRequestTopic>, error_code: i16| {
-        let topics = guard::each(denied, |topic| TxnOffsetCommitResponseTopic {
-            partitions: guard::each(topic.partitions, |it| TxnOffsetCommitResponsePartition {
+        let topics = guard::map_items(denied, |topic| TxnOffsetCommitResponseTopic {
+            partitions: guard::map_items(topic.partitions, |it| TxnOffsetCommitResponsePartition {
                 partition_index: it.partition_index,
                 error_code,
             }),
@@ -124,6 +124,7 @@ pub(crate) fn authorize_txn_offset_commit(
     if let Err(code) = allowed.and_then(|()| guard::may_read_group(caller, &request.group_id)) {
         return guard::reject(response(std::mem::take(&mut request.topics), code));
     }
-    let denied = guard::take_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
-    guard::withhold(response(denied, guard::TOPIC_DENIED))
+    let denied =
+        guard::take_denied_topics(caller, Operation::Read, &mut request.topics, |it| &it.name);
+    guard::allow_partially(response(denied, guard::TOPIC_DENIED))
 }

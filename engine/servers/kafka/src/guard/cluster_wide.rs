@@ -5,7 +5,7 @@ use millrace_operations::operations::Caller;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{Operation, ResourceType};
 use millrace_security::requirements::{
-    Need, On, RequiredPermission, Requirement, When, required_permissions,
+    Condition, Need, RequiredPermission, Requirement, ResourceScope, required_permissions,
 };
 use millrace_security::rules::Resource;
 
@@ -21,7 +21,7 @@ pub(crate) fn authorize_cluster(
     let Some(operation) = cluster_permission(api) else {
         return Err(None);
     };
-    match caller.may(operation, Resource::CLUSTER) {
+    match caller.authorize(operation, Resource::CLUSTER) {
         Ok(()) => allow(),
         Err(rejection) => reject(deny(&rejection)),
     }
@@ -29,18 +29,18 @@ pub(crate) fn authorize_cluster(
 
 /// Returns the cluster permission that an API always requires, if that is its only requirement.
 pub(crate) fn cluster_permission(api: ApiKey) -> Option<Operation> {
-    let Requirement::Needs(needs) = required_permissions(api) else {
+    let Requirement::Needs(requirements) = required_permissions(api) else {
         return None;
     };
-    match needs {
+    match requirements {
         [
             Need {
-                when: When::Always,
+                when: Condition::Always,
                 any_of:
                     [
                         RequiredPermission {
                             operation,
-                            on: On::Named(ResourceType::Cluster),
+                            on: ResourceScope::Named(ResourceType::Cluster),
                         },
                     ],
                 ..

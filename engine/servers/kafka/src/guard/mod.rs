@@ -30,7 +30,7 @@ pub(super) use cluster_wide::authorize_cluster;
 #[cfg(test)]
 pub(super) use cluster_wide::cluster_permission;
 pub(super) use items::{
-    TOPIC_DENIED, each, may_read_group, may_write_transaction, take, take_topics,
+    TOPIC_DENIED, map_items, may_read_group, may_write_transaction, take_denied, take_denied_topics,
 };
 
 /// The result of authorizing a request. An error rejects the whole request, with a response or by
@@ -89,7 +89,7 @@ pub(super) fn allow() -> Verdict {
 }
 
 /// Serves what is left of the request, and adds these errors to its response.
-pub(super) fn withhold(rejections: impl Into<Response>) -> Verdict {
+pub(super) fn allow_partially(rejections: impl Into<Response>) -> Verdict {
     Ok(DeniedItems::Rejections(Box::new(rejections.into())))
 }
 

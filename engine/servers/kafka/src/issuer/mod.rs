@@ -40,9 +40,9 @@ impl Issuer {
 }
 
 /// Requests a key refresh because a token refers to an unknown key.
-pub(super) fn miss_key(shard: &Rc<Shard>) {
+pub(super) fn report_missing_key(shard: &Rc<Shard>) {
     let task_shard = Rc::clone(shard);
-    let miss = async move |shard: Rc<Shard>| {
+    let notify = async move |shard: Rc<Shard>| {
         shard
             .service::<KafkaShard>()
             .issuer()
@@ -51,7 +51,7 @@ pub(super) fn miss_key(shard: &Rc<Shard>) {
     };
     shard.spawn(async move {
         // A shard that has ended needs no keys.
-        let _ = task_shard.on(ShardId(0), miss).await;
+        let _ = task_shard.on(ShardId(0), notify).await;
     });
 }
 
@@ -71,11 +71,11 @@ pub(super) async fn keep_keys(shard: Rc<Shard>) {
         match IssuerSettings::parse(value_of) {
             Ok(Some(settings)) => {
                 apply(&shard, &settings, loaded.as_ref()).await;
-                or(configured, follow(&shard, &settings, &mut loaded)).await;
+                or(configured, refresh_keys(&shard, &settings, &mut loaded)).await;
             }
             Ok(None) => {
                 if loaded.take().is_some() {
-                    hand_over(&shard, None).await;
+                    distribute_keys(&shard, None).await;
                 }
                 configured.await;
             }
@@ -101,7 +101,7 @@ async fn apply(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: Option<&Loa
     match loaded {
         Some(loaded) if loaded.source == settings.keys => {
             let verifier = settings.verifier(loaded.keys.clone());
-            hand_over(shard, Some(Arc::new(verifier))).await;
+            distribute_keys(shard, Some(Arc::new(verifier))).await;
         }
         _ => millrace_log::info!(
             url = document::describe(&settings.keys),
@@ -111,7 +111,11 @@ async fn apply(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: Option<&Loa
 }
 
 /// Fetches an issuer's keys whenever a refresh is due.
-async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: &mut Option<LoadedKeys>) {
+async fn refresh_keys(
+    shard: &Rc<Shard>,
+    settings: &IssuerSettings,
+    loaded: &mut Option<LoadedKeys>,
+) {
     let started_at = millrace_runtime::now();
     let now =
         || u64::try_from(millrace_runtime::elapsed(started_at).as_millis()).unwrap_or(u64::MAX);
@@ -131,7 +135,7 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: &mut Optio
                 let verifier = settings.verifier(keys.clone());
                 let source = settings.keys.clone();
                 *loaded = Some(LoadedKeys { source, keys });
-                hand_over(shard, Some(Arc::new(verifier))).await;
+                distribute_keys(shard, Some(Arc::new(verifier))).await;
             }
             Err(error) => {
                 refresh.failed(now());
@@ -141,14 +145,14 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: &mut Optio
                 if logged.as_ref().is_some_and(is_repeated) {
                     continue;
                 }
-                let meanwhile = match loaded {
+                let consequence = match loaded {
                     Some(_) => "the previous keys stay in use",
                     None => "clients that need them have to wait",
                 };
                 millrace_log::warn!(
                     url,
                     error,
-                    "the token issuer's keys cannot be read; retrying, and {meanwhile}"
+                    "the token issuer's keys cannot be read; retrying, and {consequence}"
                 );
                 logged = Some((error, now()));
             }
@@ -158,14 +162,14 @@ async fn follow(shard: &Rc<Shard>, settings: &IssuerSettings, loaded: &mut Optio
 
 /// Waits until the next load is due, which a token with an unknown key can bring forward.
 async fn until_due(shard: &Shard, refresh: &mut KeyRefresh, now: &impl Fn() -> u64) {
-    while let left @ 1.. = refresh.due_ms().saturating_sub(now()) {
+    while let remaining_ms @ 1.. = refresh.due_ms().saturating_sub(now()) {
         let missing = shard
             .service::<KafkaShard>()
             .issuer()
             .key_is_missing
             .notified();
         let due = async {
-            sleep(Duration::from_millis(left)).await;
+            sleep(Duration::from_millis(remaining_ms)).await;
             false
         };
         let missing = async {
@@ -173,14 +177,15 @@ async fn until_due(shard: &Shard, refresh: &mut KeyRefresh, now: &impl Fn() -> u
             true
         };
         if or(due, missing).await {
-            refresh.key_is_missing();
+            refresh.on_missing_key();
         }
     }
 }
 
-async fn hand_over(shard: &Rc<Shard>, verifier: Option<Arc<TokenVerifier>>) {
-    let learn =
-        move |shard: Rc<Shard>| async move { shard.service::<Logins>().take_tokens_of(verifier) };
+async fn distribute_keys(shard: &Rc<Shard>, verifier: Option<Arc<TokenVerifier>>) {
+    let install = move |shard: Rc<Shard>| async move {
+        shard.service::<Logins>().set_token_verifier(verifier)
+    };
     // Ignore errors: a shard that has ended handles no logins.
-    shard.on_all(learn).await;
+    shard.on_all(install).await;
 }

@@ -13,7 +13,7 @@ const RATE_PERIOD: Duration = Duration::from_secs(1);
 pub struct ListenerUsage {
     open: AtomicU32,
     /// When the connections so far would all have been accepted at exactly the configured rate.
-    paid_until: Mutex<Option<Instant>>,
+    reserved_until: Mutex<Option<Instant>>,
 }
 
 /// A slot in a listener's connection limit. It is released on drop, on any shard.
@@ -33,7 +33,7 @@ impl ListenerUsage {
     /// As in Kafka, a rate of 0 still admits one connection per second.
     pub(super) fn delay(&self, now: Instant, per_second: u32) -> Duration {
         // The lock guards one assignment, so it cannot be poisoned.
-        let mut paid_until = (self.paid_until.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut paid_until = (self.reserved_until.lock()).unwrap_or_else(PoisonError::into_inner);
         let until = paid_until.map_or(now, |it| it.max(now)) + RATE_PERIOD / per_second.max(1);
         *paid_until = Some(until);
         until.saturating_duration_since(now + RATE_PERIOD)

@@ -123,7 +123,7 @@ impl AppendResults {
         }
         match &mut *self.waiter.borrow_mut() {
             Some(waiter) => waiter.clone_from(cx.waker()),
-            none => *none = Some(cx.waker().clone()),
+            slot => *slot = Some(cx.waker().clone()),
         }
         Poll::Pending
     }

@@ -26,15 +26,15 @@ pub(crate) fn authorize(
             true => TopicRef::Name(&topic.name),
             false => TopicRef::Id(topic.topic_id),
         };
-        let found = names::find_for(shard, caller, Operation::Write, topic_ref);
+        let resolved = names::find_authorized(shard, caller, Operation::Write, topic_ref);
         // The handler reports unknown topics with their own error code.
-        found.map_or_else(
+        resolved.map_or_else(
             |it| it.code != ErrorCode::TopicAuthorizationFailed,
             |_| true,
         )
     };
     let rejected = match allowed {
-        Ok(()) => guard::take(&mut request.topic_data, may_write),
+        Ok(()) => guard::take_denied(&mut request.topic_data, may_write),
         Err(_) => std::mem::take(&mut request.topic_data),
     };
     if rejected.is_empty() {
@@ -45,11 +45,13 @@ pub(crate) fn authorize(
     }
     let code = allowed.err().unwrap_or(guard::TOPIC_DENIED);
     let responses = rejected.into_iter().map(|it| TopicProduceResponse {
-        partition_responses: guard::each(it.partition_data, |of| PartitionProduceResponse {
-            index: of.index,
-            error_code: code,
-            base_offset: -1,
-            ..Default::default()
+        partition_responses: guard::map_items(it.partition_data, |partition| {
+            PartitionProduceResponse {
+                index: partition.index,
+                error_code: code,
+                base_offset: -1,
+                ..Default::default()
+            }
         }),
         name: it.name,
         topic_id: it.topic_id,
@@ -60,6 +62,6 @@ pub(crate) fn authorize(
     };
     match request.topic_data.is_empty() {
         true => guard::reject(rejections),
-        false => guard::withhold(rejections),
+        false => guard::allow_partially(rejections),
     }
 }

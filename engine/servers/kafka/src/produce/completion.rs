@@ -12,7 +12,7 @@ use millrace_shard::shard::Shard;
 
 use super::forwarding::ForwardedRequest;
 use super::per_batch::PerBatch;
-use super::{AppendResult, AppendResults, BatchContext, account, response};
+use super::{AppendResult, AppendResults, BatchContext, record_latency, response};
 use crate::connection::Memory;
 use crate::context::RequestContext;
 use crate::dispatch::Reply;
@@ -52,13 +52,13 @@ impl PendingProduce {
 impl CompletedProduce {
     /// Returns whether [`Self::check_errors`] must run before [`Self::reply`].
     pub(crate) fn has_errors_to_check(&self) -> bool {
-        let mut known = self.results.iter().flatten();
-        known.any(|result| lacks_message(result) || is_final_by_the_log(result.code))
+        let mut results = self.results.iter().flatten();
+        results.any(|result| lacks_message(result) || is_fatal_log_error(result.code))
     }
 
     /// Has the owning shards explain storage errors and confirm fatal ones.
     pub(crate) async fn check_errors(&mut self, shard: &Rc<Shard>) {
-        explain(shard, &mut self.results, &self.produce.placed).await;
+        add_error_messages(shard, &mut self.results, &self.produce.placed).await;
         confirm_fatal_errors(shard, &mut self.results, &self.produce.placed).await;
     }
 
@@ -74,14 +74,14 @@ impl CompletedProduce {
             context.sampler.restart_validation();
         }
         if let Some(last) = produce.results.last() {
-            account(shard, context, &produce.placed, last, now);
+            record_latency(shard, context, &produce.placed, last, now);
         }
         if produce.request.acks != 0 {
             let response = response(shard, context, produce.request, results, &produce.placed);
             return Reply::Response(response.into());
         }
         if codes().all(|code| code == Some(ErrorCode::None)) {
-            return Reply::Silence;
+            return Reply::NoResponse;
         }
         let (peer, client) = (context.peer, context.client_id.as_deref());
         millrace_log::debug!(%peer, client, "rejected batches sent with acks=0");
@@ -90,7 +90,11 @@ impl CompletedProduce {
 }
 
 /// Adds a message to storage errors, which carry only a code. Clients log it.
-async fn explain(shard: &Rc<Shard>, results: &mut [Option<AppendResult>], placed: &[BatchContext]) {
+async fn add_error_messages(
+    shard: &Rc<Shard>,
+    results: &mut [Option<AppendResult>],
+    placed: &[BatchContext],
+) {
     for (result, placed) in results.iter_mut().zip(placed) {
         let (Some(result), Some(log)) = (result, placed.log) else {
             continue;
@@ -115,11 +119,11 @@ async fn confirm_fatal_errors(
         let (Some(result), Some(log)) = (result, placed.log) else {
             continue;
         };
-        if !is_final_by_the_log(result.code) {
+        if !is_fatal_log_error(result.code) {
             continue;
         }
         let still_leads = async move |owner: Rc<Shard>| match owner.partition(log).await {
-            Ok(partition) => owner.still_leads(&partition).await,
+            Ok(partition) => owner.is_still_leader(&partition).await,
             Err(_) => false,
         };
         if !matches!(shard.on(shard.owner(log), still_leads).await, Ok(true)) {
@@ -129,7 +133,7 @@ async fn confirm_fatal_errors(
     }
 }
 
-const fn is_final_by_the_log(code: ErrorCode) -> bool {
+const fn is_fatal_log_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::OutOfOrderSequenceNumber

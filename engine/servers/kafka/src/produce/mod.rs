@@ -97,7 +97,7 @@ pub(super) fn start(
             Err(Rejection::new(ErrorCode::InvalidRequiredAcks, message))
         }
     };
-    let transaction = transaction::of(&request, context.version);
+    let transaction = transaction::from_request(&request, context.version);
     let rejected = acks.as_ref().err().or(transaction.as_ref().err()).cloned();
     let transaction = transaction.ok().flatten();
     let batches = count(&request);
@@ -143,11 +143,11 @@ fn timeout(request: &ProduceRequest) -> Duration {
 /// A batch and its index in the request, to be sent to the shard that owns its log.
 struct Forward {
     slot: LaneSlot,
-    placed: PlacedBatch,
+    placed: ResolvedBatch,
 }
 
 /// A batch whose log has been resolved.
-struct PlacedBatch {
+struct ResolvedBatch {
     log: LogId,
     batch: Bytes,
     validation: ValidationLevel,
@@ -158,8 +158,8 @@ struct PlacedBatch {
 
 /// The batches of a request, divided into those of this shard and those of others.
 struct Plan {
-    here: PerBatch<Forward>,
-    elsewhere: PerBatch<Forward>,
+    local: PerBatch<Forward>,
+    remote: PerBatch<Forward>,
     placed: PerBatch<BatchContext>,
 }
 
@@ -169,16 +169,16 @@ struct BatchContext {
     /// The target log, unless the batch was rejected immediately.
     log: Option<LogId>,
     /// Whether the topic uses `LogAppendTime`.
-    takes_append_time: bool,
+    uses_append_time: bool,
 }
 
 impl Plan {
     /// Reserves room for batches that are spread evenly over the shards.
     fn new(shard: &Shard, batches: usize) -> Self {
-        let here = batches / usize::from(shard.shards().get());
+        let local_count = batches / usize::from(shard.shards().get());
         Self {
-            here: PerBatch::with_capacity(here),
-            elsewhere: PerBatch::with_capacity(batches - here),
+            local: PerBatch::with_capacity(local_count),
+            remote: PerBatch::with_capacity(batches - local_count),
             placed: PerBatch::with_capacity(batches),
         }
     }
@@ -194,37 +194,38 @@ impl Plan {
     ) {
         let (caller, cluster) = (context.caller(), shard.metadata().cluster());
         for topic in &request.topic_data {
-            let named = names::find_in(&cluster, topic_ref(context, topic));
+            let resolved = names::find_in(&cluster, topic_ref(context, topic));
             for partition in &topic.partition_data {
                 let slot = LaneSlot(self.placed.len() as u64);
-                let mut takes_append_time = false;
-                let checked = match (terms, &named) {
+                let mut uses_append_time = false;
+                let checked = match (terms, &resolved) {
                     (Err(rejection), _) | (Ok(_), Err(rejection)) => Err(rejection.clone()),
-                    (Ok(_), Ok(named)) => named.partition(partition.index).and_then(|log| {
-                        faults::trigger(faults::FaultTarget::Produce, named.name)?;
-                        let takes = records::admit_producer(shard, &caller, log)?;
-                        takes_append_time =
-                            takes.settings.message_timestamp_type == TimestampType::LogAppendTime;
+                    (Ok(_), Ok(resolved)) => resolved.partition(partition.index).and_then(|log| {
+                        faults::trigger(faults::FaultTarget::Produce, resolved.name)?;
+                        let admission = records::admit_producer(shard, &caller, log)?;
+                        uses_append_time = admission.settings.message_timestamp_type
+                            == TimestampType::LogAppendTime;
                         Ok((
-                            takes.log,
-                            check(partition, context.version, takes.longest_batch)?,
+                            admission.log,
+                            check(partition, context.version, admission.max_batch_len)?,
                         ))
                     }),
                 };
                 self.placed.push(BatchContext {
                     log: checked.as_ref().ok().map(|(log, _)| *log),
-                    takes_append_time,
+                    uses_append_time,
                 });
                 match checked {
                     Ok((log, (batch, compression))) => {
                         let transaction = terms.ok().flatten();
-                        let transaction = transaction.filter(|_| transaction::has(&batch));
-                        let placed = PlacedBatch {
+                        let transaction =
+                            transaction.filter(|_| transaction::is_transactional(&batch));
+                        let placed = ResolvedBatch {
                             log,
                             transaction: transaction.cloned(),
                             batch,
                             validation: context.sampler.validation(compression),
-                            behind: unplaced::rejected_before(shard, topic, partition),
+                            behind: unplaced::take_rejection(shard, topic, partition),
                         };
                         self.add(shard, Forward { slot, placed });
                     }
@@ -241,10 +242,10 @@ impl Plan {
     fn add(&mut self, shard: &Shard, forward: Forward) {
         if shard.owns(forward.placed.log) {
             shard.metrics().count(Counter::KafkaPartitionsOwned);
-            self.here.push(forward);
+            self.local.push(forward);
         } else {
             shard.metrics().count(Counter::KafkaPartitionsForeign);
-            self.elsewhere.push(forward);
+            self.remote.push(forward);
         }
     }
 
@@ -257,12 +258,12 @@ impl Plan {
         memory: &Rc<Memory>,
     ) -> Option<Arc<ForwardedRequest>> {
         // Forwarding comes first, so that its task runs before those that the appends wake.
-        let foreign = std::mem::take(&mut self.elsewhere);
+        let foreign = std::mem::take(&mut self.remote);
         let forwarded = (!foreign.is_empty()).then(|| {
             let forwarder = shard.service::<KafkaShard>().forwarder();
             forwarder.forward(shard, foreign, arrival, append_results, memory)
         });
-        for Forward { slot, placed } in std::mem::take(&mut self.here).into_items() {
+        for Forward { slot, placed } in std::mem::take(&mut self.local).into_items() {
             let memory = Some(Rc::clone(memory));
             append_one(shard, placed, arrival, memory, append_results, slot);
         }
@@ -271,7 +272,7 @@ impl Plan {
 }
 
 /// Records the request's latency, using the batch that it waited for longest.
-fn account(
+fn record_latency(
     shard: &Shard,
     context: &RequestContext,
     placed: &[BatchContext],
@@ -302,7 +303,7 @@ fn account(
 
 fn append_one(
     shard: &Rc<Shard>,
-    placed: PlacedBatch,
+    placed: ResolvedBatch,
     arrival: Arrival,
     memory: Option<Rc<Memory>>,
     append_results: &Rc<impl ResultSink + 'static>,
@@ -390,12 +391,12 @@ fn response(
     results: PerBatch<Option<AppendResult>>,
     placed: &[BatchContext],
 ) -> ProduceResponse {
-    let append_times = placed.iter().map(|placed| placed.takes_append_time);
+    let append_times = placed.iter().map(|placed| placed.uses_append_time);
     let is_in_transaction = request.transactional_id.is_some();
     let mut results = results.into_items().zip(append_times);
     let mut leaders = Leaders::new(shard, context, FIRST_WITH_LEADERS);
     let mut partition = |topic: TopicRef<'_>, index: i32| {
-        let (mut result, takes_append_time) = results
+        let (mut result, uses_append_time) = results
             .next()
             .expect("every partition has a slot in the response");
         if let Some(result) = result.as_mut().filter(|_| is_in_transaction) {
@@ -414,7 +415,7 @@ fn response(
         });
         PartitionProduceResponse {
             current_leader: leader.unwrap_or_default(),
-            ..partition_response(index, result, takes_append_time)
+            ..partition_response(index, result, uses_append_time)
         }
     };
     let topic = |topic: TopicProduceData| {
@@ -444,7 +445,7 @@ fn response(
 fn partition_response(
     index: i32,
     result: Option<AppendResult>,
-    takes_append_time: bool,
+    uses_append_time: bool,
 ) -> PartitionProduceResponse {
     let rejected = |code: ErrorCode, message| PartitionProduceResponse {
         index,
@@ -467,7 +468,7 @@ fn partition_response(
         Some(result) => PartitionProduceResponse {
             index,
             base_offset: signed(result.base_offset),
-            log_append_time_ms: match takes_append_time {
+            log_append_time_ms: match uses_append_time {
                 true => result.append_timestamp,
                 false => -1,
             },

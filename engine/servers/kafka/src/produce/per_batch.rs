@@ -4,16 +4,16 @@ use std::ops::{Deref, DerefMut};
 
 /// A list that does not allocate for a single item, because librdkafka sends one batch per request.
 pub(crate) struct PerBatch<T> {
-    only: Option<T>,
+    single: Option<T>,
     /// All items, if there are at least two.
-    several: Vec<T>,
+    multiple: Vec<T>,
 }
 
 impl<T> Default for PerBatch<T> {
     fn default() -> Self {
         Self {
-            only: None,
-            several: Vec::new(),
+            single: None,
+            multiple: Vec::new(),
         }
     }
 }
@@ -22,8 +22,8 @@ impl<T> PerBatch<T> {
     /// Returns an empty list with room for `count` items.
     pub(super) fn with_capacity(count: usize) -> Self {
         Self {
-            only: None,
-            several: Vec::with_capacity(if count > 1 { count } else { 0 }),
+            single: None,
+            multiple: Vec::with_capacity(if count > 1 { count } else { 0 }),
         }
     }
 
@@ -32,24 +32,24 @@ impl<T> PerBatch<T> {
     where
         T: Clone,
     {
-        let (only, several) = match count {
+        let (single, multiple) = match count {
             1 => (Some(item), Vec::new()),
             _ => (None, vec![item; count]),
         };
-        Self { only, several }
+        Self { single, multiple }
     }
 
     pub(super) fn push(&mut self, item: T) {
         match self.is_empty() {
-            true => self.only = Some(item),
+            true => self.single = Some(item),
             false => self
-                .several
-                .extend(self.only.take().into_iter().chain([item])),
+                .multiple
+                .extend(self.single.take().into_iter().chain([item])),
         }
     }
 
     pub(super) fn into_items(self) -> impl Iterator<Item = T> {
-        self.only.into_iter().chain(self.several)
+        self.single.into_iter().chain(self.multiple)
     }
 }
 
@@ -57,18 +57,18 @@ impl<T> Deref for PerBatch<T> {
     type Target = [T];
 
     fn deref(&self) -> &[T] {
-        match &self.only {
-            Some(only) => std::slice::from_ref(only),
-            None => &self.several,
+        match &self.single {
+            Some(single) => std::slice::from_ref(single),
+            None => &self.multiple,
         }
     }
 }
 
 impl<T> DerefMut for PerBatch<T> {
     fn deref_mut(&mut self) -> &mut [T] {
-        match &mut self.only {
-            Some(only) => std::slice::from_mut(only),
-            None => &mut self.several,
+        match &mut self.single {
+            Some(single) => std::slice::from_mut(single),
+            None => &mut self.multiple,
         }
     }
 }

@@ -6,14 +6,14 @@ use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_replication::Rejection;
 
 /// The first version in which the leader adds a partition to the transaction on its first batch.
-const FIRST_THAT_JOINS: i16 = 12;
+const FIRST_WITH_IMPLICIT_ADD: i16 = 12;
 
 /// Returns the transaction of a request, or `None` if no batch is transactional.
 ///
 /// # Errors
 /// A batch is transactional but the request has no transactional id, or the transactional batches
 /// are from different producers.
-pub(super) fn of(
+pub(super) fn from_request(
     request: &ProduceRequest,
     version: i16,
 ) -> Result<Option<InTransaction>, Rejection> {
@@ -39,7 +39,7 @@ pub(super) fn of(
     }
     Ok(Some(InTransaction {
         id: id.into(),
-        flow: match version >= FIRST_THAT_JOINS {
+        flow: match version >= FIRST_WITH_IMPLICIT_ADD {
             true => TransactionFlow::Tv2,
             false => TransactionFlow::Tv1,
         },
@@ -47,6 +47,6 @@ pub(super) fn of(
 }
 
 /// Returns whether a batch is transactional.
-pub(super) fn has(batch: &[u8]) -> bool {
+pub(super) fn is_transactional(batch: &[u8]) -> bool {
     BatchHeader::parse(batch).is_ok_and(|header| header.attributes.is_transactional())
 }

@@ -4,7 +4,7 @@
 
 use millrace_kafka::{PartitionProduceData, TopicProduceData};
 use millrace_model::{ErrorCode, ProducerStamp};
-use millrace_operations::operations::names::is_legal;
+use millrace_operations::operations::names::is_valid_name;
 use millrace_shard::partition::stamp_of;
 use millrace_shard::shard::Shard;
 
@@ -17,27 +17,27 @@ pub(super) fn record_rejected(
     partition: &PartitionProduceData,
     code: ErrorCode,
 ) {
-    if !topic.name.is_empty() && !is_legal(&topic.name) {
+    if !topic.name.is_empty() && !is_valid_name(&topic.name) {
         return;
     }
     if let Some(stamp) = partition.records.as_deref().and_then(stamp_of) {
-        let unplaced = shard.service::<KafkaShard>().unplaced();
-        unplaced.note(key(topic, partition), stamp, code);
+        let unresolved = shard.service::<KafkaShard>().unresolved();
+        unresolved.note(key(topic, partition), stamp, code);
     }
 }
 
 /// Takes the rejection recorded for this batch's producer, if any.
-pub(super) fn rejected_before(
+pub(super) fn take_rejection(
     shard: &Shard,
     topic: &TopicProduceData,
     partition: &PartitionProduceData,
 ) -> Option<(ProducerStamp, ErrorCode)> {
-    let unplaced = shard.service::<KafkaShard>().unplaced();
-    if unplaced.is_empty() {
+    let unresolved = shard.service::<KafkaShard>().unresolved();
+    if unresolved.is_empty() {
         return None;
     }
     let stamp = partition.records.as_deref().and_then(stamp_of)?;
-    unplaced.take(key(topic, partition), stamp.id)
+    unresolved.take(key(topic, partition), stamp.id)
 }
 
 /// Returns the partition's key: the topic name, or from version 13 the topic id, and the index.

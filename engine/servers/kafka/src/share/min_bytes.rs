@@ -57,10 +57,10 @@ pub(super) async fn fill(
     if len(&first) >= threshold.min_bytes || !contents.try_add(&first) {
         return Ok(vec![first]);
     }
-    let longest = Duration::from_millis((first.lock_ms() / LOCK_DIVISOR).into());
+    let max_wait = Duration::from_millis((first.lock_ms() / LOCK_DIVISOR).into());
     let mut stop = pin!(or(
         wait::requested(context, threshold.max_wait_ms),
-        sleep(longest)
+        sleep(max_wait)
     ));
     let (mut deliveries, memory, mut pace) = (vec![first], shard.responses(), shard.pace());
     while contents.missing_bytes > 0 && memory.used() < memory.limit() / MEMORY_DIVISOR {

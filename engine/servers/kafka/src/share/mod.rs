@@ -27,7 +27,7 @@ use millrace_shard::shard::Shard;
 use crate::context::RequestContext;
 use crate::leaders::Leaders;
 use min_bytes::Threshold;
-use request::NamedPartitions;
+use request::RequestedPartitions;
 pub(crate) use request::forgotten;
 use response::Results;
 pub use session::ShareSessions;
@@ -82,12 +82,12 @@ impl<'a> Handler<'a> {
     async fn fetch(&mut self, mut request: ShareFetchRequest) -> Result<Results, Rejection> {
         let key = self.authorize(request.group_id.take(), request.member_id.take())?;
         let (limits, forgotten) = (request::limits(&request)?, forgotten(&request)?);
-        let named = request::partitions(request.topics, request.is_renew_ack)?;
+        let partitions = request::partitions(request.topics, request.is_renew_ack)?;
         // The request is not charged to any budget while it waits.
         drop(request.forgotten_topics_data);
         let session = match request.share_session_epoch {
-            FINAL_EPOCH => return self.close(&key, named).await,
-            INITIAL_EPOCH if request::has_acknowledgements(&named) => {
+            FINAL_EPOCH => return self.close(&key, partitions).await,
+            INITIAL_EPOCH if request::has_acknowledgements(&partitions) => {
                 return Err(request::invalid(
                     "the first request of a share session cannot acknowledge records",
                 ));
@@ -102,10 +102,10 @@ impl<'a> Handler<'a> {
             }
             epoch => self.sessions.resume(self.shard, &key, epoch)?,
         };
-        self.update_partitions(&session, &named, forgotten)?;
+        self.update_partitions(&session, &partitions, forgotten)?;
         self.commit_and_acquire(
             &session,
-            named,
+            partitions,
             self.within_quota(limits),
             Threshold {
                 min_bytes: request.min_bytes.try_into().unwrap_or(0),
@@ -120,11 +120,11 @@ impl<'a> Handler<'a> {
         request: ShareAcknowledgeRequest,
     ) -> Result<Results, Rejection> {
         let key = self.authorize(request.group_id, request.member_id)?;
-        let named = request::partitions(request.topics, request.is_renew_ack)?;
+        let partitions = request::partitions(request.topics, request.is_renew_ack)?;
         match request.share_session_epoch {
-            FINAL_EPOCH => self.close(&key, named).await,
+            FINAL_EPOCH => self.close(&key, partitions).await,
             epoch => {
-                self.commit(&*self.sessions.resume(self.shard, &key, epoch)?, named)
+                self.commit(&*self.sessions.resume(self.shard, &key, epoch)?, partitions)
                     .await
             }
         }
@@ -139,7 +139,7 @@ impl<'a> Handler<'a> {
         let key = request::session_key(group, member)?;
         self.context
             .caller()
-            .may(Operation::Read, Resource::group(&key.group))?;
+            .authorize(Operation::Read, Resource::group(&key.group))?;
         self.lock_ms = queues::lock_ms(self.shard, &key.group);
         Ok(key)
     }
@@ -147,12 +147,12 @@ impl<'a> Handler<'a> {
     fn update_partitions(
         &self,
         session: &Session,
-        named: &NamedPartitions,
+        requested: &RequestedPartitions,
         forgotten: Vec<LogId>,
     ) -> Result<(), Rejection> {
         let consumer = &session.consumer;
         // An unknown topic is added too: the client may have newer metadata, and names it only once.
-        for log in named.keys().filter_map(|key| key.log()) {
+        for log in requested.keys().filter_map(|key| key.log()) {
             consumer.add(log);
         }
         for log in forgotten {
@@ -179,18 +179,19 @@ impl<'a> Handler<'a> {
     async fn commit_and_acquire(
         &self,
         session: &Session,
-        named: NamedPartitions,
+        requested: RequestedPartitions,
         limits: FetchLimits,
         threshold: Threshold,
     ) -> Result<Results, Rejection> {
-        let Some(_turn) = session.fetch_turn() else {
-            return self.commit(session, named).await;
+        let Some(_permit) = session.fetch_permit() else {
+            return self.commit(session, requested).await;
         };
         let (shard, context, caller) = (self.shard, self.context, self.context.caller());
-        let (committed, acknowledges) = (Signal::default(), request::has_acknowledgements(&named));
+        let (committed, has_acknowledgements) =
+            (Signal::default(), request::has_acknowledgements(&requested));
         let committing = async {
-            let results = self.commit(session, named).await;
-            if acknowledges {
+            let results = self.commit(session, requested).await;
+            if has_acknowledgements {
                 committed.raise(());
             }
             results
@@ -217,9 +218,13 @@ impl<'a> Handler<'a> {
     }
 
     /// Commits the last acknowledgements of a session, and releases its other records.
-    async fn close(&self, key: &SessionKey, named: NamedPartitions) -> Result<Results, Rejection> {
+    async fn close(
+        &self,
+        key: &SessionKey,
+        requested: RequestedPartitions,
+    ) -> Result<Results, Rejection> {
         let session = self.sessions.resume(self.shard, key, FINAL_EPOCH)?;
-        let results = self.commit(&session, named).await;
+        let results = self.commit(&session, requested).await;
         session.close(self.shard);
         results
     }
@@ -228,10 +233,10 @@ impl<'a> Handler<'a> {
     async fn commit(
         &self,
         session: &Session,
-        named: NamedPartitions,
+        requested: RequestedPartitions,
     ) -> Result<Results, Rejection> {
         let (mut results, mut valid) = (Results::default(), Vec::new());
-        for (key, ranges) in named {
+        for (key, ranges) in requested {
             let entry = results.entry(key);
             match (key.log(), ranges) {
                 (None, _) => {

@@ -28,10 +28,11 @@ pub(crate) struct PartitionKey {
 }
 
 /// The partitions of a request, each with its acknowledgements or the reason why they are invalid.
-pub(super) type NamedPartitions = BTreeMap<PartitionKey, Result<Vec<Acknowledgement>, Rejection>>;
+pub(super) type RequestedPartitions =
+    BTreeMap<PartitionKey, Result<Vec<Acknowledgement>, Rejection>>;
 
 impl PartitionKey {
-    pub(super) fn of(log: LogId) -> Self {
+    pub(super) fn from_log(log: LogId) -> Self {
         Self {
             topic: log.topic,
             index: log.partition.0.cast_signed(),
@@ -108,7 +109,7 @@ pub(crate) fn forgotten(request: &ShareFetchRequest) -> Result<Vec<LogId>, Rejec
 pub(super) fn partitions(
     topics: Vec<ShareTopic>,
     is_renew_ack: bool,
-) -> Result<NamedPartitions, Rejection> {
+) -> Result<RequestedPartitions, Rejection> {
     check_partition_count(topics.iter().map(|topic| topic.partitions.len()).sum())?;
     let mut merged = BTreeMap::<_, Vec<_>>::new();
     for ShareTopic {
@@ -142,8 +143,8 @@ pub(super) fn partitions(
     Ok(parsed.collect())
 }
 
-pub(super) fn has_acknowledgements(named: &NamedPartitions) -> bool {
-    !named
+pub(super) fn has_acknowledgements(requested: &RequestedPartitions) -> bool {
+    !requested
         .values()
         .all(|ranges| ranges.as_ref().is_ok_and(Vec::is_empty))
 }

@@ -33,7 +33,7 @@ impl Results {
     }
 
     pub(super) fn add_records(&mut self, fetched: PartitionRecords) {
-        let entry = self.entry(PartitionKey::of(fetched.log));
+        let entry = self.entry(PartitionKey::from_log(fetched.log));
         let acquired = fetched.acquired.iter().map(|range| AcquiredRecords {
             first_offset: signed(range.offsets.start),
             last_offset: signed(range.offsets.end) - 1,

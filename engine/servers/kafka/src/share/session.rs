@@ -65,7 +65,7 @@ enum State {
 }
 
 /// The exclusive right to acquire records for a session.
-pub(super) struct FetchTurn<'a>(&'a Session);
+pub(super) struct FetchPermit<'a>(&'a Session);
 
 impl ConnectionSessions {
     /// Opens a session without partitions, which replaces the member's previous one.
@@ -74,14 +74,17 @@ impl ConnectionSessions {
         shard: &Rc<Shard>,
         key: SessionKey,
     ) -> Result<Arc<Session>, Rejection> {
-        let (mut own, mut all) = (lock(&self.0), registry(shard));
-        own.retain(|session| *lock(&session.state) != State::Closed);
-        let reused = own.iter().find(|session| session.key == key).cloned();
-        if own.len() >= MAX_PER_CONNECTION && reused.is_none() {
+        let (mut connection_sessions, mut broker_sessions) = (lock(&self.0), registry(shard));
+        connection_sessions.retain(|session| *lock(&session.state) != State::Closed);
+        let reused = connection_sessions
+            .iter()
+            .find(|session| session.key == key)
+            .cloned();
+        if connection_sessions.len() >= MAX_PER_CONNECTION && reused.is_none() {
             let message = format!("a connection may have {MAX_PER_CONNECTION} share sessions");
             return Err(Rejection::new(ErrorCode::ShareSessionLimitReached, message));
         }
-        let (previous, permit) = match all.remove(&key) {
+        let (previous, permit) = match broker_sessions.remove(&key) {
             Some((previous, permit)) => (Some(previous), permit),
             None => (None, ShareSessionPermit::acquire(shard, &key.group)?),
         };
@@ -93,15 +96,15 @@ impl ConnectionSessions {
                 state: Mutex::new(opened),
                 is_fetching: AtomicBool::new(false),
             });
-            own.push(Arc::clone(&session));
+            connection_sessions.push(Arc::clone(&session));
             session
         });
-        all.insert(key, (Arc::clone(&session), permit));
+        broker_sessions.insert(key, (Arc::clone(&session), permit));
         if let Some(previous) = &previous {
             *lock(&previous.state) = State::Replaced;
         }
         *lock(&session.state) = opened;
-        drop((own, all));
+        drop((connection_sessions, broker_sessions));
         if let Some(previous) = previous {
             for log in previous.consumer.partitions() {
                 previous.consumer.forget(shard, log);
@@ -128,11 +131,11 @@ impl ConnectionSessions {
         if epoch == INITIAL_EPOCH {
             return invalid("only ShareFetch can open a share session".to_owned());
         }
-        let own = lock(&self.0)
+        let local = lock(&self.0)
             .iter()
             .find(|it| it.key == *key && it.is_open())
             .cloned();
-        let session = own
+        let session = local
             .or_else(|| registry(shard).get(key).map(|(it, _)| Arc::clone(it)))
             .ok_or_else(not_found)?;
         match &mut *lock(&session.state) {
@@ -177,11 +180,11 @@ impl fmt::Debug for ConnectionSessions {
 impl Session {
     /// Closes the session and releases its records.
     pub(super) fn close(&self, shard: &Rc<Shard>) {
-        let mut all = registry(shard);
+        let mut broker_sessions = registry(shard);
         if let State::Open { .. } = std::mem::replace(&mut *lock(&self.state), State::Closed) {
-            all.remove(&self.key);
+            broker_sessions.remove(&self.key);
         }
-        drop(all);
+        drop(broker_sessions);
         self.consumer.close(shard);
     }
 
@@ -190,12 +193,12 @@ impl Session {
     }
 
     /// Returns `None` while another connection is fetching for this session.
-    pub(super) fn fetch_turn(&self) -> Option<FetchTurn<'_>> {
-        (!self.is_fetching.swap(true, Ordering::Acquire)).then(|| FetchTurn(self))
+    pub(super) fn fetch_permit(&self) -> Option<FetchPermit<'_>> {
+        (!self.is_fetching.swap(true, Ordering::Acquire)).then(|| FetchPermit(self))
     }
 }
 
-impl Drop for FetchTurn<'_> {
+impl Drop for FetchPermit<'_> {
     fn drop(&mut self) {
         self.0.is_fetching.store(false, Ordering::Release);
     }

@@ -4,7 +4,7 @@
 //! clients that connect while a subscription exists; without one, nothing is requested or stored.
 //! The metrics are served at `/clients`.
 //!
-//! **Bound:** a shard keeps at most [`MAX_NUMBERS`] values, from the clients that pushed most
+//! **Bound:** a shard keeps at most [`MAX_VALUES`] values, from the clients that pushed most
 //! recently.
 
 mod subscriptions;
@@ -29,16 +29,16 @@ use millrace_shard::shard::Shard;
 
 use super::context::RequestContext;
 use crate::KafkaShard;
-use subscriptions::{RequestedMetrics, Subject, base64_form};
+use subscriptions::{ClientAttributes, RequestedMetrics, base64_form};
 
 /// Maximum size of a pushed message as sent: Kafka's default.
 const MAX_MESSAGE: usize = 1 << 20;
 
 /// Maximum size after decompression.
-const MAX_UNPACKED: usize = 8 << 20;
+const MAX_DECOMPRESSED_LEN: usize = 8 << 20;
 
 /// Maximum metric values per shard, at a few hundred bytes each.
-const MAX_NUMBERS: usize = 50_000;
+const MAX_VALUES: usize = 50_000;
 
 /// A client expires after this many intervals without a push.
 const INTERVALS: u32 = 3;
@@ -47,7 +47,7 @@ const INTERVALS: u32 = 3;
 pub(super) const APIS: [ApiKey; 2] = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
 
 /// Returns whether any client metrics subscription exists.
-pub(super) fn is_wanted(cluster: &Cluster) -> bool {
+pub(super) fn has_subscriptions(cluster: &Cluster) -> bool {
     let mut owners = cluster.named_owners();
     owners.any(|owner| owner.kind == NamedKind::ClientMetrics)
 }
@@ -68,9 +68,9 @@ struct PushedMetrics {
 impl Telemetry {
     /// Returns the clients that have pushed metrics recently.
     pub(super) fn clients(&self) -> Vec<ClientEntry> {
-        let mut all = self.0.borrow_mut();
-        all.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
-        let pushed = all
+        let mut clients = self.0.borrow_mut();
+        clients.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
+        let pushed = clients
             .values()
             .filter(|pushed| !pushed.client.metrics.is_empty());
         let with_age = pushed.map(|pushed| ClientEntry {
@@ -82,8 +82,8 @@ impl Telemetry {
 
     /// Returns whether a client is pushing before its interval has passed.
     fn is_too_early(&self, id: ClientInstanceId) -> bool {
-        let all = self.0.borrow();
-        let pushed = all.get(&id).filter(|pushed| !pushed.has_requested);
+        let clients = self.0.borrow();
+        let pushed = clients.get(&id).filter(|pushed| !pushed.has_requested);
         // Allow for client jitter and clock differences.
         pushed.is_some_and(|pushed| elapsed(pushed.at) < pushed.interval / 2)
     }
@@ -94,25 +94,25 @@ impl Telemetry {
         }
     }
 
-    fn keep(&self, id: ClientInstanceId, client: ClientEntry, interval: Duration) {
-        let mut all = self.0.borrow_mut();
-        all.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
+    fn store(&self, id: ClientInstanceId, client: ClientEntry, interval: Duration) {
+        let mut clients = self.0.borrow_mut();
+        clients.retain(|_, pushed| elapsed(pushed.at) < pushed.interval * INTERVALS);
         let pushed = PushedMetrics {
             at: now(),
             interval,
             has_requested: false,
             client,
         };
-        all.insert(id, pushed);
+        clients.insert(id, pushed);
         // An entry without metrics also takes memory.
         let size = |pushed: &PushedMetrics| pushed.client.metrics.len() + 1;
-        let mut numbers: usize = all.values().map(size).sum();
-        while numbers > MAX_NUMBERS {
-            let oldest = all.iter().min_by_key(|(_, pushed)| pushed.at);
+        let mut numbers: usize = clients.values().map(size).sum();
+        while numbers > MAX_VALUES {
+            let oldest = clients.iter().min_by_key(|(_, pushed)| pushed.at);
             let Some(id) = oldest.map(|(id, _)| *id) else {
                 break;
             };
-            numbers -= all.remove(&id).as_ref().map_or(0, size);
+            numbers -= clients.remove(&id).as_ref().map_or(0, size);
         }
     }
 }
@@ -170,14 +170,14 @@ pub(super) async fn push(
     context: &RequestContext,
     request: PushTelemetryRequest,
 ) -> PushTelemetryResponse {
-    let taken = take(shard, context, request).await;
+    let result = accept_push(shard, context, request).await;
     PushTelemetryResponse {
-        error_code: taken.err().unwrap_or(ErrorCode::None) as i16,
+        error_code: result.err().unwrap_or(ErrorCode::None) as i16,
         ..Default::default()
     }
 }
 
-async fn take(
+async fn accept_push(
     shard: &Rc<Shard>,
     context: &RequestContext,
     request: PushTelemetryRequest,
@@ -201,7 +201,7 @@ async fn take(
         return Err(ErrorCode::TelemetryTooLarge);
     }
     let metrics = request.metrics;
-    let metrics = blocking(move || unpacked(compression, &metrics)).await?;
+    let metrics = blocking(move || decompress(compression, &metrics)).await?;
     let (software, software_version) = match context.software.as_deref() {
         Some((name, version)) => (Some(name.clone()), Some(version.clone())),
         None => (None, None),
@@ -216,16 +216,16 @@ async fn take(
         ..ClientEntry::default()
     };
     let interval = u64::try_from(requested.interval_ms).unwrap_or(0);
-    telemetry.keep(id, client, Duration::from_millis(interval));
+    telemetry.store(id, client, Duration::from_millis(interval));
     Ok(())
 }
 
-fn unpacked(compression: Compression, message: &Bytes) -> Result<Vec<ClientMetric>, ErrorCode> {
+fn decompress(compression: Compression, message: &Bytes) -> Result<Vec<ClientMetric>, ErrorCode> {
     let mut decompressor = Decompressor::new();
     // An empty push has no bytes at all, which some decompressors reject.
     let message = match message.is_empty() {
         true => &[][..],
-        false => match decompressor.decompress(compression, message, MAX_UNPACKED) {
+        false => match decompressor.decompress(compression, message, MAX_DECOMPRESSED_LEN) {
             Ok(message) => message,
             Err(CompressionError::TooLarge { .. }) => return Err(ErrorCode::TelemetryTooLarge),
             Err(CompressionError::Malformed { .. }) => return Err(ErrorCode::InvalidRecord),
@@ -236,13 +236,13 @@ fn unpacked(compression: Compression, message: &Bytes) -> Result<Vec<ClientMetri
 
 fn requested(shard: &Shard, context: &RequestContext, id: ClientInstanceId) -> RequestedMetrics {
     let software = context.software.as_deref();
-    let client = Subject {
+    let client = ClientAttributes {
         id,
         client_id: context.client_id.as_deref(),
         software: software.map(|(name, version)| (name.as_str(), version.as_str())),
         peer: context.peer,
     };
-    RequestedMetrics::of(&shard.metadata().cluster(), &client)
+    RequestedMetrics::for_client(&shard.metadata().cluster(), &client)
 }
 
 #[cfg(test)]
@@ -259,7 +259,7 @@ mod tests {
         let hour = Duration::from_secs(3_600);
         for number in 0..4 {
             let id = ClientInstanceId([number; 16]);
-            telemetry.keep(id, client(MAX_NUMBERS / 3), hour);
+            telemetry.store(id, client(MAX_VALUES / 3), hour);
         }
         assert_eq!(telemetry.clients().len(), 2);
         assert!(telemetry.is_too_early(ClientInstanceId([3; 16])));

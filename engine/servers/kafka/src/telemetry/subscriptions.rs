@@ -18,7 +18,7 @@ const SUBSCRIPTION_POLL_MS: i32 = 300_000;
 const ALL: &str = "*";
 
 /// The client attributes that subscriptions match on.
-pub(super) struct Subject<'a> {
+pub(super) struct ClientAttributes<'a> {
     pub(super) id: ClientInstanceId,
     pub(super) client_id: Option<&'a str>,
     /// Name and version.
@@ -36,16 +36,19 @@ pub(super) struct RequestedMetrics {
 
 impl RequestedMetrics {
     /// Merges all subscriptions that match this client.
-    pub(super) fn of(cluster: &Cluster, client: &Subject<'_>) -> Self {
+    pub(super) fn for_client(cluster: &Cluster, client: &ClientAttributes<'_>) -> Self {
         let owners = cluster.named_owners();
         let owners = owners.filter(|owner| owner.kind == NamedKind::ClientMetrics);
-        let all = owners.map(|owner| cluster.named_configs(owner));
-        Self::sum(all, client)
+        let subscriptions = owners.map(|owner| cluster.named_configs(owner));
+        Self::sum(subscriptions, client)
     }
 
-    fn sum<'a>(all: impl Iterator<Item = &'a [Override]>, client: &Subject<'_>) -> Self {
+    fn sum<'a>(
+        subscriptions: impl Iterator<Item = &'a [Override]>,
+        client: &ClientAttributes<'_>,
+    ) -> Self {
         let (mut metrics, mut interval_ms) = (Vec::new(), SUBSCRIPTION_POLL_MS);
-        for subscription in all {
+        for subscription in subscriptions {
             let value = |name: &str| {
                 let entry = subscription.iter().find(|entry| entry.name == name);
                 entry.map(|entry| entry.value.as_str())
@@ -86,7 +89,7 @@ impl RequestedMetrics {
     }
 }
 
-impl Subject<'_> {
+impl ClientAttributes<'_> {
     /// Returns whether a `match` setting selects this client. It is a list of `name=regex` pairs,
     /// all of which must match.
     fn is_selected(&self, patterns: &str) -> bool {
@@ -96,11 +99,12 @@ impl Subject<'_> {
             };
             let name = name.trim();
             // Subscriptions of earlier releases name the id as a UUID with hyphens.
-            let former = (name == "client_instance_id").then(|| hyphenated(self.id));
-            let mut values = self.value(name).into_iter().chain(former);
-            let whole = format!("^(?:{})$", expression.trim());
+            let legacy_form = (name == "client_instance_id").then(|| hyphenated(self.id));
+            let mut values = self.value(name).into_iter().chain(legacy_form);
+            let anchored = format!("^(?:{})$", expression.trim());
             // An invalid regular expression matches no client, as in Kafka.
-            Regex::new(&whole).is_ok_and(|whole| values.any(|value| whole.is_match(&value)))
+            Regex::new(&anchored)
+                .is_ok_and(|anchored| values.any(|value| anchored.is_match(&value)))
         })
     }
 
@@ -130,7 +134,9 @@ fn hyphenated(id: ClientInstanceId) -> String {
 }
 
 fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|one| !one.is_empty())
+    text.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
 }
 
 #[cfg(test)]
@@ -147,14 +153,15 @@ mod tests {
 
     #[test]
     fn a_client_gets_the_union_of_its_matching_subscriptions() {
-        let client = Subject {
+        let client = ClientAttributes {
             id: ClientInstanceId([0x1f; 16]),
             client_id: Some("billing-7"),
             software: Some(("apache-kafka-java", "4.3.1")),
             peer: "[::ffff:10.0.0.7]:4711".parse().expect("an address"),
         };
-        let requested =
-            |all: &[Vec<Override>]| RequestedMetrics::sum(all.iter().map(Vec::as_slice), &client);
+        let requested = |subscriptions: &[Vec<Override>]| {
+            RequestedMetrics::sum(subscriptions.iter().map(Vec::as_slice), &client)
+        };
         let java = subscription(&[
             ("metrics", "b, a"),
             (
@@ -166,24 +173,27 @@ mod tests {
         let slower = subscription(&[("metrics", "a,c"), ("interval.ms", "600000")]);
         let of_others = subscription(&[("metrics", "*"), ("match", "client_id=billing")]);
         let broken = subscription(&[("metrics", "*"), ("match", "client_id=(")]);
-        let all = [java, slower.clone(), of_others, broken];
-        let merged = requested(&all);
+        let subscriptions = [java, slower.clone(), of_others, broken];
+        let merged = requested(&subscriptions);
         assert_eq!(
             (merged.metrics.join(","), merged.interval_ms),
             ("a,b,c".to_owned(), 1000)
         );
         assert_eq!(requested(&[slower]).interval_ms, 600_000);
-        let nothing = requested(&all[2..]);
-        assert_eq!((nothing.metrics.len(), nothing.interval_ms), (0, 300_000));
-        assert_ne!(merged.id(), nothing.id());
-        let exactly =
+        let unmatched = requested(&subscriptions[2..]);
+        assert_eq!(
+            (unmatched.metrics.len(), unmatched.interval_ms),
+            (0, 300_000)
+        );
+        assert_ne!(merged.id(), unmatched.id());
+        let exact_match =
             "client_instance_id=1f1f1f1f-1f1f-1f1f-1f1f-1f1f1f1f1f1f,client_source_port=4711";
-        let everything = subscription(&[("metrics", "x,*"), ("match", exactly)]);
-        assert_eq!(requested(&[everything]).metrics, ["*"]);
+        let wildcard = subscription(&[("metrics", "x,*"), ("match", exact_match)]);
+        assert_eq!(requested(&[wildcard]).metrics, ["*"]);
         for (id, matches) in [("Hx8fHx8fHx8fHx8fHx8fHw", 1), ("Hx8fHx8fHx8fHx8fHx8fHA", 0)] {
             let pattern = format!("client_instance_id={id}");
-            let one = subscription(&[("metrics", "x"), ("match", &pattern)]);
-            assert_eq!(requested(&[one]).metrics.len(), matches, "{id}");
+            let configs = subscription(&[("metrics", "x"), ("match", &pattern)]);
+            assert_eq!(requested(&[configs]).metrics.len(), matches, "{id}");
         }
     }
 }

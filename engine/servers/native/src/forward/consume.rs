@@ -134,7 +134,10 @@ impl LinkSink {
     }
 
     async fn receipt(&self) -> Result<(), AbortReason> {
-        self.client.receive().await.ok_or(AbortReason::Gone)?;
+        self.client
+            .receive()
+            .await
+            .ok_or(AbortReason::Disconnected)?;
         self.outstanding_receipts.update(|it| it - 1);
         Ok(())
     }

@@ -23,7 +23,9 @@ use millrace_shard::shard::Shard;
 use millrace_shard::shard::port::{Duplex, Port};
 use millrace_shard::trace::Reception;
 
-use crate::produce::{MAX_UNACKNOWLEDGED_FRAMES, WholeFrame, admitted, append, reject_frame, sent};
+use crate::produce::{
+    MAX_UNACKNOWLEDGED_FRAMES, ReceivedFrame, admitted, append, batch_input, reject_frame,
+};
 
 /// A stream pauses while this many of its bytes wait for the owner, so that a slow partition does
 /// not take the memory of the receiving shard.
@@ -58,7 +60,7 @@ struct ForwardedFrame {
 /// A message from the owner.
 enum Report {
     /// It has taken this many more bytes from its queue.
-    Taken(usize),
+    Dequeued(usize),
     /// One outcome for each of the next frames.
     Outcomes(Vec<Outcome>),
 }
@@ -74,12 +76,12 @@ impl ProduceLink {
         let opened = Port::<Result<(), Rejection>>::new(shard);
         let reply = opened.address();
         let serve = async move |shard: Rc<Shard>, link: OwnerEnd| {
-            let partition = match own_partition(&shard, log).await {
+            let partition = match partition_on_owner(&shard, log).await {
                 Ok(partition) => partition,
                 Err(rejection) => return reply.send(shard.exchange(), Err(rejection)),
             };
             reply.send(shard.exchange(), Ok(()));
-            own_produce(&shard, &partition, acks, transaction.as_ref(), &link).await;
+            serve_on_owner(&shard, &partition, acks, transaction.as_ref(), &link).await;
         };
         let owner = Duplex::connect(shard, shard.owner(log), serve);
         opened.receive().await?;
@@ -96,7 +98,7 @@ impl ProduceLink {
 
     /// Sends a frame to the owner, and waits until another may follow. Its outcome will settle a
     /// place in `lane`.
-    pub(crate) async fn send(&self, frame: WholeFrame, lane: &Rc<Lane>) {
+    pub(crate) async fn send(&self, frame: ReceivedFrame, lane: &Rc<Lane>) {
         let (state, slot) = (&self.0, lane.reserve());
         if let Some(code) = state.owner_ended.raised() {
             return lane.settle(slot, Outcome::rejected(code, Default::default()));
@@ -133,8 +135,10 @@ impl LinkState {
     async fn receive_reports(self: Rc<Self>) {
         while let Some(report) = self.owner.receive().await {
             match report {
-                Report::Taken(len) => self.open_window(len),
-                Report::Outcomes(all) => all.into_iter().for_each(|it| self.settle_next(it)),
+                Report::Dequeued(len) => self.open_window(len),
+                Report::Outcomes(outcomes) => {
+                    outcomes.into_iter().for_each(|it| self.settle_next(it))
+                }
             }
         }
         // The stream has ended, or the partition is gone.
@@ -164,15 +168,15 @@ impl ForwardedFrame {
     }
 }
 
-async fn own_partition(shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Rejection> {
+async fn partition_on_owner(shard: &Rc<Shard>, log: LogId) -> Result<Rc<Partition>, Rejection> {
     shard.topic_settings(log)?;
     let partition = shard.partition(log).await?;
-    partition.check_leads()?;
+    partition.check_leader()?;
     Ok(partition)
 }
 
 /// Runs the owner's half of the stream.
-async fn own_produce(
+async fn serve_on_owner(
     shard: &Rc<Shard>,
     partition: &Rc<Partition>,
     acks: Acks,
@@ -201,12 +205,12 @@ async fn append_all(
     link: &OwnerEnd,
 ) {
     let client = ValidationSampler::default();
-    let (mut time_slice, mut taken) = (TimeSlice::default(), 0);
+    let (mut time_slice, mut dequeued) = (TimeSlice::default(), 0);
     while let Some(frame) = time_slice.awaiting(link.receive()).await {
         let len = frame.len();
-        taken += len;
-        if taken >= WINDOW / 2 {
-            link.send(Report::Taken(std::mem::take(&mut taken)));
+        dequeued += len;
+        if dequeued >= WINDOW / 2 {
+            link.send(Report::Dequeued(std::mem::take(&mut dequeued)));
         }
         time_slice.proceed().await;
         let mut chunks = frame.chunks;
@@ -225,7 +229,7 @@ async fn append_all(
             }
         };
         let produced = ProducedBatch {
-            sent: sent(&chunks, keys, leave),
+            sent: batch_input(&chunks, keys, leave),
             growth,
             // The receiving shard holds the memory until the outcome is known. Acquiring it again
             // here could deadlock two shards that forward to each other.

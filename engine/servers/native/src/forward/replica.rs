@@ -76,18 +76,18 @@ pub(crate) async fn relay<F: Future<Output = ()> + 'static>(
         let _ = stopped.await;
         Err(StreamEnded)
     };
-    let passing = or(pass_chunks(recv, &link), pass_writes(&link, send));
+    let passing = or(relay_chunks(recv, &link), relay_writes(&link, send));
     let _ended = or(passing, abandoned).await;
 }
 
-async fn pass_chunks(mut from: impl Incoming, to: &Link<Bytes, Write>) -> Result<(), StreamEnded> {
+async fn relay_chunks(mut from: impl Incoming, to: &Link<Bytes, Write>) -> Result<(), StreamEnded> {
     loop {
         let chunk = from.chunk().await?;
         to.send(chunk.len(), chunk).await;
     }
 }
 
-async fn pass_writes(from: &Link<Bytes, Write>, mut to: impl Outgoing) -> Result<(), StreamEnded> {
+async fn relay_writes(from: &Link<Bytes, Write>, mut to: impl Outgoing) -> Result<(), StreamEnded> {
     let mut class = StreamClass::Live;
     loop {
         let mut write = from.receive().await?;

@@ -13,11 +13,11 @@ use super::policy::Policy;
 const JOURNALS: u8 = 2;
 
 /// Journals are numbered `1000 * shards + index`.
-const NAMES: u32 = 1000;
+const ID_STRIDE: u32 = 1000;
 
 /// Added to the number if shards share journals. A release with a journal for each shard takes such
 /// a number for another shard count, and drains the file.
-const SHARED_NAMES: u32 = 1_000_000;
+const SHARED_ID_OFFSET: u32 = 1_000_000;
 
 /// The journals of a data directory.
 pub struct Journals(Vec<Arc<JournalGroup>>);
@@ -63,13 +63,13 @@ fn members(shards: ShardCount, index: u8) -> u8 {
 impl JournalGroup {
     /// Returns the number of the journal's file.
     pub(crate) fn name(&self) -> u32 {
-        let shared = SHARED_NAMES * u32::from(self.shards.get() > JOURNALS);
-        shared + NAMES * u32::from(self.shards.get()) + u32::from(self.index)
+        let shared = SHARED_ID_OFFSET * u32::from(self.shards.get() > JOURNALS);
+        shared + ID_STRIDE * u32::from(self.shards.get()) + u32::from(self.index)
     }
 
     /// Returns whether the journal `name` belongs to any group of this broker.
     pub(crate) fn is_current(&self, name: u32) -> bool {
-        name / NAMES == self.name() / NAMES
+        name / ID_STRIDE == self.name() / ID_STRIDE
     }
 
     /// Returns the number of shards of the broker.

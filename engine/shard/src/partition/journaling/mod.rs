@@ -30,7 +30,7 @@ use crate::notice::{Notified, Notify};
 use crate::partition::Partition;
 pub use group::{JournalGroup, Journals};
 pub(super) use partition::Member;
-use policy::{CROWD, Decisions, FASTER_FROM, Policy, SMALL_WRITE, Slot};
+use policy::{Decisions, Policy, SATURATION_WRITERS, SMALL_WRITE, SPEEDUP_FILL, Slot};
 use writers::DirectWriters;
 
 /// Maximum number of logs that join the journal concurrently. Joining takes several writes.
@@ -60,7 +60,7 @@ enum File {
     /// The file does not exist and has not been requested.
     Missing,
     /// The file has been requested and is being created.
-    Wanted,
+    Requested,
     /// The file is open for writing.
     Open,
 }
@@ -75,7 +75,7 @@ pub struct Journaling {
     unreported: RefCell<Slot>,
     writers: Arc<DirectWriters>,
     file: Cell<File>,
-    wanted: Notify,
+    file_requested: Notify,
     /// The time until which new logs wait for the file. They do so at most once.
     file_deadline: Cell<Option<Instant>>,
     file_wait_ended: Notify,
@@ -84,7 +84,7 @@ pub struct Journaling {
     /// Start time of a journal write whose duration the policy has yet to learn.
     unreported_write: Cell<Option<Instant>>,
     /// Permits for direct writes, one byte each.
-    turns: MemoryBudget,
+    write_permits: MemoryBudget,
     /// Permits for joining the journal, one byte each.
     joins: MemoryBudget,
     /// The number of logs that wait for such a permit.
@@ -94,8 +94,8 @@ pub struct Journaling {
     /// Whether the journal currently accepts no more batches.
     is_full: Cell<bool>,
     /// Partitions with journaled batches that are not in their logs yet, oldest first.
-    held: RefCell<VecDeque<(Weak<Partition>, Instant)>>,
-    holds: Notify,
+    destage_queue: RefCell<VecDeque<(Weak<Partition>, Instant)>>,
+    destage_queued: Notify,
 }
 
 impl Journaling {
@@ -113,30 +113,30 @@ impl Journaling {
             unreported: RefCell::default(),
             writers,
             file: Cell::new(file),
-            wanted: Notify::default(),
+            file_requested: Notify::default(),
             file_deadline: Cell::new(None),
             file_wait_ended: Notify::default(),
             has_writer: Cell::new(false),
             joined: Notify::default(),
             unreported_write: Cell::new(None),
-            turns: MemoryBudget::new(MAX_WRITING, usize::MAX),
+            write_permits: MemoryBudget::new(MAX_WRITING, usize::MAX),
             joins: MemoryBudget::new(MAX_JOINING, usize::MAX),
             queued_joins: Cell::new(0),
             reported_bytes: Cell::new(0),
             is_full: Cell::new(false),
-            held: RefCell::default(),
-            holds: Notify::default(),
+            destage_queue: RefCell::default(),
+            destage_queued: Notify::default(),
         }
     }
 
     /// Resolves when a journal is needed but does not exist.
-    pub fn wanted(&self) -> Notified<'_> {
-        self.wanted.notified()
+    pub fn file_requested(&self) -> Notified<'_> {
+        self.file_requested.notified()
     }
 
     /// Returns whether the journal file has been requested and is not open yet.
-    pub fn is_wanted(&self) -> bool {
-        self.file.get() == File::Wanted
+    pub fn is_requested(&self) -> bool {
+        self.file.get() == File::Requested
     }
 
     /// Records that the storage has opened the journal.
@@ -153,15 +153,17 @@ impl Journaling {
 
     /// Returns how much longer new logs wait for the journal file, if they do.
     fn file_wait(&self) -> Option<Duration> {
-        let deadline = self.file_deadline.get().filter(|_| self.is_wanted())?;
-        let left = deadline.saturating_duration_since(millrace_runtime::now());
-        (!left.is_zero()).then_some(left)
+        let deadline = self.file_deadline.get().filter(|_| self.is_requested())?;
+        let remaining = deadline.saturating_duration_since(millrace_runtime::now());
+        (!remaining.is_zero()).then_some(remaining)
     }
 
     /// Records that a new log with `len` bytes got the permit that it requested at `since`.
     fn record_new_log(&self, since: Instant, len: usize) {
         let now = millrace_runtime::now();
-        if now - since >= BACKLOG_WAIT && self.turns.waiters() >= BACKLOG_LOGS && len < SMALL_WRITE
+        if now - since >= BACKLOG_WAIT
+            && self.write_permits.waiters() >= BACKLOG_LOGS
+            && len < SMALL_WRITE
         {
             self.report(now, |policy| policy.new_logs_queue(now));
             if self.file_deadline.get().is_none() {
@@ -171,7 +173,7 @@ impl Journaling {
     }
 
     /// Records that the journal could not be created. It may be requested again.
-    pub(crate) fn not_opened(&self) {
+    pub(crate) fn record_open_failure(&self) {
         self.file.set(File::Missing);
     }
 
@@ -182,25 +184,25 @@ impl Journaling {
 
     /// Resolves when the destaging queue becomes non-empty.
     pub fn holds(&self) -> Notified<'_> {
-        self.holds.notified()
+        self.destage_queued.notified()
     }
 
     /// Returns the approximate number of logs that have batches in the journal.
-    pub(crate) fn held_logs(&self) -> usize {
-        self.held.borrow().len()
+    pub(crate) fn journaled_logs(&self) -> usize {
+        self.destage_queue.borrow().len()
     }
 
     /// Returns how long the first log in the destaging queue has waited.
     pub(crate) fn longest_wait(&self) -> Duration {
-        let held = self.held.borrow();
-        let since = held.front().map(|(_, since)| *since);
+        let queue = self.destage_queue.borrow();
+        let since = queue.front().map(|(_, since)| *since);
         since.map_or(Duration::ZERO, millrace_runtime::elapsed)
     }
 
     /// Removes and returns the next partition to destage.
-    pub(crate) fn next_held(&self) -> Option<Rc<Partition>> {
+    pub(crate) fn next_to_destage(&self) -> Option<Rc<Partition>> {
         loop {
-            let (next, _) = self.held.borrow_mut().pop_front()?;
+            let (next, _) = self.destage_queue.borrow_mut().pop_front()?;
             if let Some(partition) = next.upgrade().filter(|next| next.mark_dequeued()) {
                 return Some(partition);
             }
@@ -208,8 +210,8 @@ impl Journaling {
     }
 
     /// Returns whether destaging may be postponed at this fill level.
-    pub(crate) fn has_slack(&self, filled: f64) -> bool {
-        filled < FASTER_FROM && self.longest_wait() < MAX_POSTPONEMENT
+    pub(crate) fn can_postpone_destaging(&self, filled: f64) -> bool {
+        filled < SPEEDUP_FILL && self.longest_wait() < MAX_POSTPONEMENT
     }
 
     /// Returns whether logs are queueing to join the journal.
@@ -221,21 +223,21 @@ impl Journaling {
     pub fn pause(&self, filled: f64) -> Duration {
         self.group
             .policy()
-            .pause(self.group.members(), self.held_logs(), filled)
+            .pause(self.group.members(), self.journaled_logs(), filled)
     }
 
     /// Returns whether a log's next write should go through the journal. The log has `new` bytes
     /// that are not durable yet, and `pending` bytes in total to write to its own files.
-    fn takes(&self, new: usize, pending: usize) -> bool {
+    fn should_journal(&self, new: usize, pending: usize) -> bool {
         let decisions = self.decisions.get();
         if self.file.get() != File::Open {
-            if self.file.get() == File::Missing && decisions.wants_journal {
-                self.file.set(File::Wanted);
-                self.wanted.notify();
+            if self.file.get() == File::Missing && decisions.should_use_journal {
+                self.file.set(File::Requested);
+                self.file_requested.notify();
             }
             return false;
         }
-        !self.is_full.get() && decisions.takes(new, pending)
+        !self.is_full.get() && decisions.should_journal(new, pending)
     }
 
     /// Wakes the shard's journal task, or starts it on first use.
@@ -279,7 +281,9 @@ impl Journaling {
             let now = millrace_runtime::now();
             let total = self.storage.journal_written_bytes();
             let bytes = total.saturating_sub(self.reported_bytes.replace(total));
-            self.report(now, |policy| policy.journal_wrote(now, now - start, bytes));
+            self.report(now, |policy| {
+                policy.record_journal_write(now, now - start, bytes)
+            });
         }
     }
 
@@ -316,21 +320,21 @@ impl Journaling {
 
     /// Adds a partition to the destaging queue.
     fn hold(&self, partition: &Weak<Partition>) {
-        let mut held = self.held.borrow_mut();
-        held.push_back((Weak::clone(partition), millrace_runtime::now()));
-        if held.len() == 1 {
-            self.holds.notify();
+        let mut queue = self.destage_queue.borrow_mut();
+        queue.push_back((Weak::clone(partition), millrace_runtime::now()));
+        if queue.len() == 1 {
+            self.destage_queued.notify();
         }
     }
 
     /// Returns whether logs need a permit to write directly.
-    fn has_turns(&self) -> bool {
-        self.decisions.get().is_short
+    fn requires_permits(&self) -> bool {
+        self.decisions.get().is_saturated
     }
 
     /// Returns whether logs may soon need a permit.
-    fn is_crowded(&self) -> bool {
-        self.writers.count() >= CROWD
+    fn is_contended(&self) -> bool {
+        self.writers.count() >= SATURATION_WRITERS
     }
 
     /// Records that a log starts writing `len` new bytes directly.

@@ -17,7 +17,7 @@ use crate::partition::dirty::Retained;
 pub(in crate::partition) struct Member {
     membership: Cell<JournalMembership>,
     /// Whether the log is in the destaging queue.
-    is_in_line: Cell<bool>,
+    is_queued: Cell<bool>,
     /// The durable end offset when the log entered that queue.
     queued_end: Cell<Offset>,
     /// Present while the log's frames are queued for the journal or being written to it.
@@ -29,8 +29,8 @@ pub(in crate::partition) struct Member {
 impl Member {
     /// Makes the log join the journal of its new directory when it needs it.
     pub(in crate::partition) fn change_journal(&self) {
-        self.membership.set(JournalMembership::Outside);
-        self.is_in_line.set(false);
+        self.membership.set(JournalMembership::Direct);
+        self.is_queued.set(false);
     }
 
     pub(in crate::partition) fn is_waiting(&self) -> bool {
@@ -42,11 +42,11 @@ impl Member {
 enum JournalMembership {
     /// The log writes directly.
     #[default]
-    Outside,
+    Direct,
     /// The log is durably recording that it uses the journal.
     Joining,
     /// The log's batches can be journaled.
-    Inside,
+    Joined,
     /// The log failed to join the journal.
     Rejected,
 }
@@ -68,12 +68,12 @@ impl WritePermit {
 impl Partition {
     /// Returns whether the log has data to make durable and no active writer. Journaled data counts
     /// as durable.
-    pub(in crate::partition) fn wants_writer(&self) -> bool {
+    pub(in crate::partition) fn needs_writer(&self) -> bool {
         let log = &self.log;
         // A delayed write needs its timer even while another task is flushing the log.
         let is_delayed =
             || log.pending_bytes() > 0 && log.may_delay_write() || log.deferred_from().is_some();
-        log.has_volatile() && (log.wants_writer() || log.can_join_journal() || is_delayed())
+        log.has_volatile() && (log.needs_writer() || log.can_join_journal() || is_delayed())
     }
 
     /// Adds the log's non-durable data to the next journal write, if the policy prefers that.
@@ -81,22 +81,25 @@ impl Partition {
     pub(in crate::partition) fn join_journal(&self) -> bool {
         let (new, pending) = (self.log.volatile_bytes(), self.log.pending_bytes());
         let journaling = &self.directory().journaling;
-        if !journaling.takes(new, pending) {
+        if !journaling.should_journal(new, pending) {
             return false;
         }
         match self.member.membership.get() {
-            JournalMembership::Inside if self.log.join_journal() => {
-                let retained = self.me.upgrade().map(|me| self.context.dirty.retain(me));
+            JournalMembership::Joined if self.log.join_journal() => {
+                let retained = self
+                    .weak_self
+                    .upgrade()
+                    .map(|partition| self.context.dirty.retain(partition));
                 self.member.waiting.set(retained);
                 self.member.durable.set(self.log.durable_end());
                 journaling.write();
                 true
             }
-            JournalMembership::Outside => {
-                self.become_member();
+            JournalMembership::Direct => {
+                self.start_joining();
                 false
             }
-            JournalMembership::Inside
+            JournalMembership::Joined
             | JournalMembership::Joining
             | JournalMembership::Rejected => false,
         }
@@ -106,7 +109,7 @@ impl Partition {
     /// If they are too large, the log writes them when that wait ends.
     pub(in crate::partition) fn rejoin_journal(&self) {
         let journaling = &self.directory().journaling;
-        if journaling.takes(self.log.volatile_bytes(), 0) && self.log.join_journal() {
+        if journaling.should_journal(self.log.volatile_bytes(), 0) && self.log.join_journal() {
             journaling.write();
         }
     }
@@ -118,15 +121,15 @@ impl Partition {
         // Creating a file takes several writes. New logs queue for it, so that they can still
         // change to the journal when it is activated.
         let creates_file = self.is_new() && !self.log.settings().write_caching;
-        if !journaling.has_turns() && !creates_file {
+        if !journaling.requires_permits() && !creates_file {
             return Some(WritePermit {
                 permit: None,
-                is_for_one_write: journaling.is_crowded(),
+                is_for_one_write: journaling.is_contended(),
             });
         }
-        let turn = async {
+        let acquire = async {
             let since = creates_file.then(millrace_runtime::now);
-            let permit = journaling.turns.acquire(1).await.ok();
+            let permit = journaling.write_permits.acquire(1).await.ok();
             if let Some(since) = since {
                 journaling.record_new_log(since, self.log.volatile_bytes());
             }
@@ -139,8 +142,8 @@ impl Partition {
             // Meanwhile another task may write the log, or the log may join the journal.
             let membership = self.member.membership.get();
             let is_as_before = || {
-                let has_come = self.member.membership.get() == JournalMembership::Inside;
-                membership == JournalMembership::Inside || !has_come
+                let has_joined = self.member.membership.get() == JournalMembership::Joined;
+                membership == JournalMembership::Joined || !has_joined
             };
             while self.log.has_volatile() && !self.log.is_latched() && is_as_before() {
                 let changed = self.log.changed();
@@ -149,27 +152,27 @@ impl Partition {
             }
             None
         };
-        or(turn, others).await
+        or(acquire, others).await
     }
 
     /// Returns whether the log is joining the journal or waits for its file, and should not write
     /// meanwhile. Creating its first segment would take about as long as joining.
-    pub(in crate::partition) fn joins_first(&self) -> bool {
+    pub(in crate::partition) fn awaits_journal(&self) -> bool {
         self.is_new()
             && (self.member.membership.get() == JournalMembership::Joining
                 || self.directory().journaling.file_wait().is_some())
     }
 
-    /// Resolves when [`Partition::joins_first`] no longer holds.
+    /// Resolves when [`Partition::awaits_journal`] no longer holds.
     pub(in crate::partition) async fn joined(&self) {
-        while self.joins_first() {
+        while self.awaits_journal() {
             let journaling = &self.directory().journaling;
             if self.member.membership.get() == JournalMembership::Joining {
                 self.log.changed().await;
-            } else if let Some(left) = journaling.file_wait() {
+            } else if let Some(remaining) = journaling.file_wait() {
                 or(
                     journaling.file_wait_ended.notified(),
-                    millrace_runtime::sleep(left),
+                    millrace_runtime::sleep(remaining),
                 )
                 .await;
             }
@@ -181,44 +184,44 @@ impl Partition {
     }
 
     /// Starts joining the journal. Unless it is new, the log writes directly until that completes.
-    fn become_member(&self) {
-        let Some(partition) = self.me.upgrade() else {
+    fn start_joining(&self) {
+        let Some(partition) = self.weak_self.upgrade() else {
             return;
         };
         self.member.membership.set(JournalMembership::Joining);
-        let beginning = async move {
+        let join = async move {
             let directory = partition.directory();
             let queued = &directory.journaling.queued_joins;
             queued.set(queued.get() + 1);
-            let turn = directory.journaling.joins.acquire(1).await;
+            let permit = directory.journaling.joins.acquire(1).await;
             queued.set(queued.get() - 1);
             let membership = match partition.log.use_journal().await {
-                Ok(()) => JournalMembership::Inside,
+                Ok(()) => JournalMembership::Joined,
                 Err(error) => {
                     millrace_log::warn!(partition = partition.name(), %error, "the log cannot use the journal and writes directly");
                     JournalMembership::Rejected
                 }
             };
-            drop(turn);
+            drop(permit);
             if Rc::ptr_eq(&directory, &partition.directory()) {
                 partition.member.membership.set(membership);
             }
             // Wake a writer that waits for a permit, because it can now use the journal.
             partition.log.notify();
         };
-        let beginning = named(Work::WriteLog.on(self.id), beginning);
-        spawn(Class::Foreground, beginning).detach();
+        let join = named(Work::WriteLog.on(self.id), join);
+        spawn(Class::Foreground, join).detach();
     }
 
     /// Acknowledges the batches that the journal has made durable, if the log waits for it.
-    pub(in crate::partition) fn follow_journal(&self) {
+    pub(in crate::partition) fn settle_journaled(&self) {
         let Some(retained) = self.member.waiting.get() else {
             return;
         };
         let end = self.log.durable_end();
         if self.member.durable.replace(end) < end {
             self.directory().journaling.record_journaled();
-            self.record_held();
+            self.queue_if_journaled();
         }
         self.settle();
         if !self.log.awaits_journal() {
@@ -230,16 +233,16 @@ impl Partition {
 
     /// Queues the log for destaging if it has journaled batches. A latched log is queued once it
     /// accepts writes again.
-    pub(crate) fn record_held(&self) {
-        if self.is_held() && !self.log.is_latched() && !self.member.is_in_line.replace(true) {
+    pub(crate) fn queue_if_journaled(&self) {
+        if self.is_held() && !self.log.is_latched() && !self.member.is_queued.replace(true) {
             self.member.queued_end.set(self.log.durable_end());
-            self.directory().journaling.hold(&self.me);
+            self.directory().journaling.hold(&self.weak_self);
         }
     }
 
     /// Marks the log as dequeued. Returns whether it still has batches to destage.
     pub(super) fn mark_dequeued(&self) -> bool {
-        self.member.is_in_line.set(false);
+        self.member.is_queued.set(false);
         self.is_held()
     }
 
@@ -249,7 +252,7 @@ impl Partition {
     }
 
     /// Returns whether the log has written the batches for which it was queued for destaging.
-    pub(crate) fn has_destaged_itself(&self) -> bool {
+    pub(crate) fn is_destaged(&self) -> bool {
         self.log.written_end() >= self.member.queued_end.get()
     }
 
@@ -257,6 +260,6 @@ impl Partition {
     pub(crate) async fn destage(&self) {
         self.write_to_log(None, self.log.write_accepted()).await;
         self.write();
-        self.record_held();
+        self.queue_if_journaled();
     }
 }

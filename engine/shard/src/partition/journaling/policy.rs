@@ -24,14 +24,14 @@ const SLOTS: usize = 10;
 const SLOTS_PER_SECOND: f64 = 10.0;
 
 /// Average number of concurrently writing logs that indicates a device out of IOPS.
-pub(super) const CROWD: u32 = 16;
+pub(super) const SATURATION_WRITERS: u32 = 16;
 
 /// This smaller number suffices if writes average `SLOW_WRITE` or longer and more than one in
-/// `FOLLOWED_PART` has further data waiting. A group may own only a few of the logs that saturate a
+/// `FOLLOWED_DIVISOR` has further data waiting. A group may own only a few of the logs that saturate a
 /// device, or be the last group whose logs write directly.
-const FEW: u32 = 4;
+const SLOW_SATURATION_WRITERS: u32 = 4;
 const SLOW_WRITE: Duration = Duration::from_millis(4);
-const FOLLOWED_PART: u64 = 10;
+const FOLLOWED_DIVISOR: u64 = 10;
 
 /// Writes below this length are shared even if the device has IOPS to spare. Padding makes them
 /// about as large as two copies of their data.
@@ -55,7 +55,7 @@ const QUIET_SLOTS: u32 = 100;
 
 /// A load below this fraction of the measured IOPS counts as quiet, because the device can handle
 /// it without the journal.
-const QUIET_PART: f64 = 0.7;
+const QUIET_FRACTION: f64 = 0.7;
 
 /// If more than this many bytes wait after each write, the bottleneck is bandwidth, and a journal
 /// would make it worse.
@@ -65,32 +65,32 @@ const LARGE_WRITE: u64 = 64 << 10;
 const DEVICE_BYTES: f64 = 125e6;
 
 /// IOPS assumed without a measurement: those of a basic cloud volume.
-const USUAL_OPERATIONS: f64 = 3_000.0;
+const DEFAULT_IOPS: f64 = 3_000.0;
 
 /// Bounds of the size below which a log's new data is journaled. The actual threshold depends on
 /// the device.
-const MIN_LARGE: f64 = 4096.0;
-const MAX_LARGE: f64 = 65536.0;
+const MIN_DIRECT_THRESHOLD: f64 = 4096.0;
+const MAX_DIRECT_THRESHOLD: f64 = 65536.0;
 
 /// A log with this many pending bytes writes them directly, together with its new data. They fit
 /// in one append buffer, so the producer waits for one write.
 const DIRECT_WRITE_BYTES: usize = 112 << 10;
 
 /// Fraction of the device's IOPS used for destaging.
-const DESTAGING_PART: f64 = 0.1;
+const DESTAGING_FRACTION: f64 = 0.1;
 
 /// Fraction of the device's IOPS used by all journals. A cloud volume allows its
 /// budget to be spent in a burst and then stalls until it is renewed, so paced journals have lower
 /// latency than unpaced ones.
-const JOURNAL_PART: f64 = 1.0 / 3.0;
+const JOURNAL_FRACTION: f64 = 1.0 / 3.0;
 
 /// Bounds, in seconds, of one destaging round over all logs.
 const MIN_ROUND: f64 = 1.0;
 const MAX_ROUND: f64 = 30.0;
 
 /// Journal fill levels at which destaging speeds up, and at which it runs without pauses.
-pub(super) const FASTER_FROM: f64 = 0.5;
-const FASTEST_FROM: f64 = 0.75;
+pub(super) const SPEEDUP_FILL: f64 = 0.5;
+const FULL_SPEED_FILL: f64 = 0.75;
 
 /// The observations of one [`SLOT`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -138,7 +138,7 @@ impl Slot {
 #[derive(Clone, Copy, Debug)]
 struct Activation {
     /// Writes completed per second.
-    operations: f64,
+    iops: f64,
     /// Number of consecutive quiet slots.
     quiet: u32,
     /// Slots until it ends regardless of the load.
@@ -148,9 +148,9 @@ struct Activation {
 impl Activation {
     /// Counts a slot after a second with this many runs. Returns whether the load has ended.
     fn has_ended(&mut self, runs: f64) -> bool {
-        let is_quiet = runs < QUIET_PART * self.operations;
+        let is_quiet = runs < QUIET_FRACTION * self.iops;
         self.quiet = if is_quiet { self.quiet + 1 } else { 0 };
-        self.slots_left = self.slots_left.map(|left| left - 1);
+        self.slots_left = self.slots_left.map(|remaining| remaining - 1);
         self.quiet >= QUIET_SLOTS || self.slots_left == Some(0)
     }
 }
@@ -158,20 +158,22 @@ impl Activation {
 /// The policy's current decisions. A shard keeps a copy, so that a batch takes no lock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Decisions {
-    pub(super) wants_journal: bool,
+    pub(super) should_use_journal: bool,
     /// Whether the device has run out of IOPS.
-    pub(super) is_short: bool,
+    pub(super) is_saturated: bool,
     /// The end of the slot in which they were made.
     pub(super) expires_at: Instant,
     /// The size from which a log's new data is written directly.
-    large: f64,
+    direct_threshold: f64,
 }
 
 impl Decisions {
     /// Returns whether to journal `new` bytes of a log that has `pending` bytes in total to write
     /// to its own files.
-    pub(super) fn takes(self, new: usize, pending: usize) -> bool {
-        self.wants_journal && (new as f64) < self.large && pending < DIRECT_WRITE_BYTES
+    pub(super) fn should_journal(self, new: usize, pending: usize) -> bool {
+        self.should_use_journal
+            && (new as f64) < self.direct_threshold
+            && pending < DIRECT_WRITE_BYTES
     }
 }
 
@@ -183,9 +185,9 @@ pub(super) struct Policy {
     slot: Slot,
     slot_end: Instant,
     busy_before_slot: BusyTime,
-    past: VecDeque<Slot>,
+    history: VecDeque<Slot>,
     /// Set while the device is out of IOPS.
-    shortage: Option<Activation>,
+    saturation: Option<Activation>,
     /// Set while small writes would overlap.
     sharing: Option<Activation>,
     /// The duration of the next shortage that is inferred from stalled journal writes.
@@ -207,8 +209,8 @@ impl Policy {
             writers,
             slot: Slot::default(),
             slot_end: now + SLOT,
-            past: VecDeque::with_capacity(SLOTS),
-            shortage: None,
+            history: VecDeque::with_capacity(SLOTS),
+            saturation: None,
             sharing: None,
             paced_slots: FIRST_PACED_SLOTS,
             last_write: now,
@@ -224,25 +226,25 @@ impl Policy {
         self.slot.waiting += counts.waiting;
         self.slot.runs += counts.runs;
         self.slot.overlaps += counts.overlaps;
-        self.pass_to(now);
+        self.advance_to(now);
     }
 
     /// Records that many new logs with small batches are queueing to create their first segment.
     pub(super) fn new_logs_queue(&mut self, now: Instant) {
-        self.pass_to(now);
+        self.advance_to(now);
         self.sharing.get_or_insert(Activation {
-            operations: USUAL_OPERATIONS,
+            iops: DEFAULT_IOPS,
             quiet: 0,
             slots_left: None,
         });
     }
 
     /// Records a completed journal write, its duration and its length.
-    pub(super) fn journal_wrote(&mut self, now: Instant, elapsed: Duration, bytes: u64) {
+    pub(super) fn record_journal_write(&mut self, now: Instant, elapsed: Duration, bytes: u64) {
         if self.mode != JournalUse::Auto {
             return;
         }
-        self.pass_to(now);
+        self.advance_to(now);
         self.last_write = now - elapsed;
         self.slot.journal_writes += 1;
         self.slot.journal_bytes += bytes;
@@ -250,30 +252,30 @@ impl Policy {
     }
 
     /// Returns whether the device has run out of IOPS.
-    const fn is_short(&self) -> bool {
-        self.shortage.is_some()
+    const fn is_saturated(&self) -> bool {
+        self.saturation.is_some()
     }
 
     /// Returns whether the journal should be used.
-    const fn wants_journal(&self) -> bool {
+    const fn should_use_journal(&self) -> bool {
         match self.mode {
             JournalUse::On => true,
             JournalUse::Off => false,
-            JournalUse::Auto => self.shortage.is_some() || self.sharing.is_some(),
+            JournalUse::Auto => self.saturation.is_some() || self.sharing.is_some(),
         }
     }
 
     pub(super) fn decisions(&self) -> Decisions {
-        let large = DEVICE_BYTES / (2.0 * self.operations());
-        let large = match self.mode == JournalUse::Auto && !self.is_short() {
+        let large = DEVICE_BYTES / (2.0 * self.iops());
+        let large = match self.mode == JournalUse::Auto && !self.is_saturated() {
             true => SMALL_WRITE as f64,
-            false => large.clamp(MIN_LARGE, MAX_LARGE),
+            false => large.clamp(MIN_DIRECT_THRESHOLD, MAX_DIRECT_THRESHOLD),
         };
         Decisions {
-            wants_journal: self.wants_journal(),
-            is_short: self.is_short(),
+            should_use_journal: self.should_use_journal(),
+            is_saturated: self.is_saturated(),
             expires_at: self.slot_end,
-            large,
+            direct_threshold: large,
         }
     }
 
@@ -281,10 +283,10 @@ impl Policy {
     /// logs with journaled batches and the fill level. [`Duration::ZERO`] means no pause.
     pub(super) fn pause(&self, members: u8, logs: usize, filled: f64) -> Duration {
         let logs = logs.max(1) as f64;
-        let round = f64::from(members) * logs / (DESTAGING_PART * self.operations());
+        let round = f64::from(members) * logs / (DESTAGING_FRACTION * self.iops());
         let round = round.clamp(MIN_ROUND, MAX_ROUND);
-        let left = (FASTEST_FROM - filled) / (FASTEST_FROM - FASTER_FROM);
-        Duration::from_secs_f64(round / logs * left.clamp(0.0, 1.0))
+        let headroom = (FULL_SPEED_FILL - filled) / (FULL_SPEED_FILL - SPEEDUP_FILL);
+        Duration::from_secs_f64(round / logs * headroom.clamp(0.0, 1.0))
     }
 
     /// Returns the earliest start of the next journal write, on a device with `journals` journals.
@@ -298,22 +300,22 @@ impl Policy {
         if last_len >= DIRECT_WRITE_BYTES {
             return Duration::ZERO;
         }
-        let Some(shortage) = self.shortage else {
+        let Some(saturation) = self.saturation else {
             return self.spacing.gap();
         };
         // The measurement is too low while logs are being created, which also takes IOPS. A device
         // that really is this slow paces itself.
-        let usual = USUAL_OPERATIONS / f64::from(journals);
-        let writes = JOURNAL_PART * shortage.operations.max(usual);
+        let default_iops = DEFAULT_IOPS / f64::from(journals);
+        let writes = JOURNAL_FRACTION * saturation.iops.max(default_iops);
         Duration::from_secs_f64(1.0 / writes).max(self.spacing.gap())
     }
 
-    fn operations(&self) -> f64 {
-        let counted = self.shortage.map(|shortage| shortage.operations);
-        counted.unwrap_or(USUAL_OPERATIONS).max(1.0)
+    fn iops(&self) -> f64 {
+        let measured = self.saturation.map(|saturation| saturation.iops);
+        measured.unwrap_or(DEFAULT_IOPS).max(1.0)
     }
 
-    fn pass_to(&mut self, now: Instant) {
+    fn advance_to(&mut self, now: Instant) {
         if self.mode != JournalUse::Auto {
             return;
         }
@@ -333,10 +335,10 @@ impl Policy {
         self.slot.busy = busy.since(std::mem::replace(&mut self.busy_before_slot, busy));
         self.spacing
             .close_slot(self.slot.journal_writes, self.slot.journal_bytes);
-        if self.past.len() == SLOTS {
-            self.past.pop_front();
+        if self.history.len() == SLOTS {
+            self.history.pop_front();
         }
-        self.past.push_back(std::mem::take(&mut self.slot));
+        self.history.push_back(std::mem::take(&mut self.slot));
         let runs = self.sum(|slot| u64::from(slot.runs)) as f64;
         // A lower load keeps the journal while it saves as many writes as would activate it.
         let saved = (runs as u64)
@@ -348,22 +350,22 @@ impl Policy {
             sharing.quiet = 0;
         }
         self.sharing.take_if(|it| it.has_ended(runs));
-        if self.shortage.take_if(|it| it.has_ended(runs)).is_some() {
-            return self.past.clear();
+        if self.saturation.take_if(|it| it.has_ended(runs)).is_some() {
+            return self.history.clear();
         }
         let writes = self.sum(|slot| u64::from(slot.writes + slot.journal_writes));
         // Most shards report one slot late, so the first slot of a load lacks their writes.
-        let first_writes = u64::from(self.past[0].writes + self.past[0].journal_writes);
+        let first_writes = u64::from(self.history[0].writes + self.history[0].journal_writes);
         let activation = Activation {
-            operations: (writes - first_writes) as f64 * SLOTS_PER_SECOND / (SLOTS - 1) as f64,
+            iops: (writes - first_writes) as f64 * SLOTS_PER_SECOND / (SLOTS - 1) as f64,
             quiet: 0,
             slots_left: None,
         };
-        if self.is_out_of_operations() {
-            self.shortage.get_or_insert(activation);
-        } else if !self.is_short() && self.in_most_slots(|slot| slot.has_stalled) {
+        if self.is_out_of_iops() {
+            self.saturation.get_or_insert(activation);
+        } else if !self.is_saturated() && self.in_most_slots(|slot| slot.has_stalled) {
             let slots_left = Some(self.paced_slots);
-            self.shortage = Some(Activation {
+            self.saturation = Some(Activation {
                 slots_left,
                 ..activation
             });
@@ -376,27 +378,30 @@ impl Policy {
         }
     }
 
-    fn in_most_slots(&self, holds: fn(&Slot) -> bool) -> bool {
-        self.past.len() == SLOTS && self.past.iter().filter(|slot| holds(slot)).count() > SLOTS / 2
+    fn in_most_slots(&self, predicate: fn(&Slot) -> bool) -> bool {
+        self.history.len() == SLOTS
+            && self.history.iter().filter(|slot| predicate(slot)).count() > SLOTS / 2
     }
 
     /// Returns whether the last second shows that the device is out of IOPS.
-    fn is_out_of_operations(&self) -> bool {
+    fn is_out_of_iops(&self) -> bool {
         let were_written = |logs: u32| {
-            self.past.len() == SLOTS && self.past.iter().all(|slot| slot.busy >= SLOT * logs)
+            self.history.len() == SLOTS && self.history.iter().all(|slot| slot.busy >= SLOT * logs)
         };
         let writes = self.sum(|slot| u64::from(slot.writes));
         let followed = self.sum(|slot| u64::from(slot.followed));
-        let busy: Duration = self.past.iter().map(|slot| slot.busy).sum();
-        let is_crowded = were_written(CROWD) && followed * 2 > writes;
+        let busy: Duration = self.history.iter().map(|slot| slot.busy).sum();
+        let is_crowded = were_written(SATURATION_WRITERS) && followed * 2 > writes;
         let are_slow = busy.as_secs_f64() >= SLOW_WRITE.as_secs_f64() * writes as f64;
-        let is_stalled = were_written(FEW) && are_slow && followed * FOLLOWED_PART > writes;
+        let is_stalled = were_written(SLOW_SATURATION_WRITERS)
+            && are_slow
+            && followed * FOLLOWED_DIVISOR > writes;
         let is_large = self.sum(|slot| slot.waiting) > followed * LARGE_WRITE;
         (is_crowded || is_stalled) && !is_large
     }
 
-    fn sum(&self, of: fn(&Slot) -> u64) -> u64 {
-        self.past.iter().map(of).sum()
+    fn sum(&self, field: fn(&Slot) -> u64) -> u64 {
+        self.history.iter().map(field).sum()
     }
 }
 
@@ -406,21 +411,21 @@ mod tests {
 
     const SHARDS: usize = 32;
 
-    /// A device with `operations` IOPS, and `logs` logs that together receive `batches` batches of
+    /// A device with `iops` IOPS, and `logs` logs that together receive `batches` batches of
     /// `len` bytes per second.
     struct Load {
-        operations: u32,
+        iops: u32,
         logs: u32,
         batches: u32,
         len: usize,
     }
 
-    struct World {
+    struct Simulation {
         policy: Policy,
         now: Instant,
     }
 
-    impl World {
+    impl Simulation {
         fn new(mode: JournalUse) -> Self {
             let now = Instant::now();
             let policy = Policy::new(mode, now);
@@ -428,7 +433,7 @@ mod tests {
         }
 
         fn journal_write(&mut self, elapsed: Duration) {
-            self.policy.journal_wrote(self.now, elapsed, 4096);
+            self.policy.record_journal_write(self.now, elapsed, 4096);
             self.policy.slot.runs += 1;
         }
 
@@ -461,23 +466,23 @@ mod tests {
                         in_order.push_back(at);
                     }
                 }
-                done = (done + f64::from(load.operations) * step.as_secs_f64())
-                    .min(f64::from(load.operations) / 100.0 + 1.0);
+                done = (done + f64::from(load.iops) * step.as_secs_f64())
+                    .min(f64::from(load.iops) / 100.0 + 1.0);
                 while done >= 1.0 {
                     let Some(log) = in_order.pop_front() else {
                         break;
                     };
                     done -= 1.0;
-                    let more = std::mem::take(&mut waiting[log]);
-                    shards[log % SHARDS].write_completed(more as usize * load.len);
-                    if more > 0 {
+                    let queued = std::mem::take(&mut waiting[log]);
+                    shards[log % SHARDS].write_completed(queued as usize * load.len);
+                    if queued > 0 {
                         in_order.push_back(log);
                     } else {
                         is_writing[log] = false;
                         self.policy.writers.end(self.now);
                     }
                 }
-                if self.policy.is_short() {
+                if self.policy.is_saturated() {
                     return true;
                 }
             }
@@ -486,7 +491,7 @@ mod tests {
     }
 
     const VOLUME: Load = Load {
-        operations: 1_500,
+        iops: 1_500,
         logs: 1_000,
         batches: 5_000,
         len: 1_100,
@@ -494,34 +499,34 @@ mod tests {
 
     #[test]
     fn an_iops_limited_device_uses_the_journal_until_idle() {
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
-        assert!(world.policy.decisions().takes(1_100, 50_000));
+        assert!(world.policy.decisions().should_journal(1_100, 50_000));
         assert!(
-            !world.policy.decisions().takes(100_000, 100_000),
+            !world.policy.decisions().should_journal(100_000, 100_000),
             "a large batch"
         );
         assert!(
-            !world.policy.decisions().takes(1_100, 200_000),
+            !world.policy.decisions().should_journal(1_100, 200_000),
             "enough for a write"
         );
         for _ in 0..50_000 {
             world.now += Duration::from_micros(200);
             world.journal_write(Duration::ZERO);
         }
-        assert!(world.policy.wants_journal(), "as much to do as before");
+        assert!(world.policy.should_use_journal(), "as much to do as before");
         for _ in 0..12_000 {
             world.now += Duration::from_millis(1);
             world.journal_write(Duration::ZERO);
         }
-        assert!(!world.policy.wants_journal());
+        assert!(!world.policy.should_use_journal());
     }
 
     #[test]
     fn a_group_with_a_small_share_of_the_iops_uses_the_journal() {
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         let part = Load {
-            operations: VOLUME.operations / 64,
+            iops: VOLUME.iops / 64,
             logs: VOLUME.logs / 64,
             batches: VOLUME.batches / 64,
             ..VOLUME
@@ -532,9 +537,9 @@ mod tests {
 
     #[test]
     fn journals_are_paced_when_iops_are_limited() {
-        let forced = World::new(JournalUse::On);
+        let forced = Simulation::new(JournalUse::On);
         assert_eq!(forced.policy.gap(2, 4096), Duration::ZERO);
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
         let gap = world.policy.gap(2, 4096).as_secs_f64();
         assert!((0.0019..=0.0021).contains(&gap), "a third of 3,000: {gap}");
@@ -547,7 +552,7 @@ mod tests {
             (
                 "a fast device",
                 Load {
-                    operations: 20_000,
+                    iops: 20_000,
                     ..VOLUME
                 },
             ),
@@ -556,7 +561,7 @@ mod tests {
                 "some logs that are always busy on a fast device",
                 Load {
                     logs: 12,
-                    operations: 6_000,
+                    iops: 6_000,
                     batches: 50_000,
                     ..VOLUME
                 },
@@ -577,15 +582,15 @@ mod tests {
             ),
         ];
         for (name, load) in loads {
-            let mut world = World::new(JournalUse::Auto);
+            let mut world = Simulation::new(JournalUse::Auto);
             assert!(!world.run(&load, Duration::from_secs(20)), "{name}");
         }
-        let mut off = World::new(JournalUse::Off);
+        let mut off = Simulation::new(JournalUse::Off);
         assert!(!off.run(&VOLUME, Duration::from_secs(5)));
     }
 
     const FAST: Load = Load {
-        operations: 20_000,
+        iops: 20_000,
         ..VOLUME
     };
 
@@ -610,70 +615,73 @@ mod tests {
             ),
         ];
         for (load, is_shared) in loads {
-            let mut world = World::new(JournalUse::Auto);
+            let mut world = Simulation::new(JournalUse::Auto);
             world.run(&load, Duration::from_secs(2));
-            assert_eq!(world.policy.wants_journal(), is_shared);
-            assert_eq!(world.policy.decisions().takes(1_100, 50_000), is_shared);
-            assert!(!world.policy.decisions().takes(16 << 10, 16 << 10));
+            assert_eq!(world.policy.should_use_journal(), is_shared);
+            assert_eq!(
+                world.policy.decisions().should_journal(1_100, 50_000),
+                is_shared
+            );
+            assert!(!world.policy.decisions().should_journal(16 << 10, 16 << 10));
         }
     }
 
     #[test]
     fn a_journal_is_paced_once_its_writes_stall_repeatedly() {
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         world.run(&FAST, Duration::from_secs(2));
         for (stalls_every_ms, is_paced) in [(500, false), (100, true)] {
             for ms in 0..2_000 {
                 world.now += Duration::from_millis(1);
                 world.journal_write(STALLED_WRITE * u32::from(ms % stalls_every_ms == 0));
             }
-            assert_eq!(world.policy.is_short(), is_paced);
+            assert_eq!(world.policy.is_saturated(), is_paced);
         }
         for _ in 0..150_000 {
             world.now += Duration::from_micros(200);
             world.journal_write(Duration::ZERO);
         }
-        assert!(world.policy.wants_journal() && !world.policy.is_short());
+        assert!(world.policy.should_use_journal() && !world.policy.is_saturated());
     }
 
     #[test]
     fn a_lower_load_keeps_the_journal_while_it_shares_writes() {
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         world.run(&FAST, Duration::from_secs(2));
-        for (further_runs, is_kept) in [(1, true), (0, false)] {
+        for (further_runs, stays_active) in [(1, true), (0, false)] {
             for _ in 0..12_000 {
                 world.now += Duration::from_millis(1);
                 world.journal_write(Duration::ZERO);
                 world.policy.slot.runs += further_runs;
             }
-            assert_eq!(world.policy.wants_journal(), is_kept);
+            assert_eq!(world.policy.should_use_journal(), stays_active);
         }
     }
 
     #[test]
     fn queued_new_logs_activate_the_journal_until_the_load_is_low() {
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         world.policy.new_logs_queue(world.now);
-        assert!(world.policy.wants_journal() && !world.policy.is_short());
+        assert!(world.policy.should_use_journal() && !world.policy.is_saturated());
         for _ in 0..=QUIET_SLOTS {
             world.now += SLOT;
             world.journal_write(Duration::ZERO);
         }
-        assert!(!world.policy.wants_journal());
+        assert!(!world.policy.should_use_journal());
     }
 
     #[test]
     fn a_long_idle_period_disables_the_journal() {
-        let mut world = World::new(JournalUse::Auto);
+        let mut world = Simulation::new(JournalUse::Auto);
         assert!(world.run(&VOLUME, Duration::from_secs(5)));
         world.now += Duration::from_secs(3_600);
         world.journal_write(Duration::ZERO);
-        assert!(!world.policy.wants_journal());
+        assert!(!world.policy.should_use_journal());
     }
 
     #[test]
     fn logs_flush_in_rotation_and_faster_when_the_journal_fills() {
-        let world = World::new(JournalUse::On);
+        let world = Simulation::new(JournalUse::On);
         let pause = |logs, filled| world.policy.pause(1, logs, filled).as_secs_f64();
         assert!((pause(1_000, 0.1) - 1.0 / 300.0).abs() < 1e-6);
         assert!((pause(10, 0.1) - 0.1).abs() < 1e-6, "a round of a second");

@@ -10,15 +10,15 @@ use millrace_storage::disk::BLOCK_LEN;
 use super::policy::SLOT;
 
 /// The intended average length of a write without padding, which then adds about 8%.
-const FULL_WRITE: u64 = 24 << 10;
+const TARGET_WRITE_LEN: u64 = 24 << 10;
 
 /// A journal that needs longer than this to fill a write is not spaced.
 const MAX_GAP: Duration = Duration::from_micros(2_500);
-const MIN_SLOT_BYTES: u64 = FULL_WRITE * (SLOT.as_micros() / MAX_GAP.as_micros()) as u64;
+const MIN_SLOT_BYTES: u64 = TARGET_WRITE_LEN * (SLOT.as_micros() / MAX_GAP.as_micros()) as u64;
 
 /// Consecutive slots that start or end the spacing. A stall affects fewer, because its backlog
 /// follows it.
-const AGREEING_SLOTS: u32 = 3;
+const CONSECUTIVE_SLOTS: u32 = 3;
 
 /// A slot is slow if it has less than this percentage of the bytes from before the spacing.
 const SLOW_PERCENT: u64 = 85;
@@ -72,13 +72,13 @@ impl WriteSpacing {
     pub(super) fn close_slot(&mut self, writes: u32, padded_bytes: u64) {
         let writes = u64::from(writes);
         let filled = padded_bytes.saturating_sub(writes * BLOCK_LEN as u64 / 2);
-        let fill_time = SLOT.mul_f64(FULL_WRITE as f64 / filled.max(MIN_SLOT_BYTES) as f64);
+        let fill_time = SLOT.mul_f64(TARGET_WRITE_LEN as f64 / filled.max(MIN_SLOT_BYTES) as f64);
         match &mut self.phase {
             Phase::Observing { slots, bytes }
-                if (MIN_SLOT_BYTES..writes * FULL_WRITE).contains(&filled) =>
+                if (MIN_SLOT_BYTES..writes * TARGET_WRITE_LEN).contains(&filled) =>
             {
                 (*slots, *bytes) = (*slots + 1, filled.min(*bytes));
-                if *slots == AGREEING_SLOTS {
+                if *slots == CONSECUTIVE_SLOTS {
                     self.phase = Phase::Spacing {
                         gap: fill_time,
                         slow_below: MIN_SLOT_BYTES.max(*bytes * SLOW_PERCENT / 100),
@@ -101,7 +101,7 @@ impl WriteSpacing {
                 } else {
                     0
                 };
-                if *slow_slots == AGREEING_SLOTS {
+                if *slow_slots == CONSECUTIVE_SLOTS {
                     self.backoff_slots = match *slots <= TRIAL_SLOTS {
                         true => MAX_BACKOFF_SLOTS.min(8 * self.backoff_slots),
                         false => MIN_BACKOFF_SLOTS,
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn only_a_high_rate_is_spaced() {
-        assert_eq!(writes_per_slot(|_| 50 * FULL_WRITE), 50);
-        assert_eq!(writes_per_slot(|_| 30 * FULL_WRITE), 400);
+        assert_eq!(writes_per_slot(|_| 50 * TARGET_WRITE_LEN), 50);
+        assert_eq!(writes_per_slot(|_| 30 * TARGET_WRITE_LEN), 400);
     }
 
     #[test]

@@ -125,24 +125,24 @@ impl RemoteLog {
         head: &Head,
         mut seek: Seek,
     ) -> Result<Option<LookupResult>, TierError> {
-        let among = |seek: Seek, entries: &[Entry], before| {
-            let entry = *seek.among(entries)?;
+        let find_in = |seek: Seek, entries: &[Entry], before| {
+            let entry = *seek.find_in(entries)?;
             let previous = entries[..entries.partition_point(|it| it.end < entry.end)].last();
             Some(LookupResult {
                 entry,
                 previous_time: previous.map_or(before, |it| it.max_timestamp),
             })
         };
-        let mut found = among(seek, &head.entries, Timestamp::NONE);
+        let mut found = find_in(seek, &head.entries, Timestamp::NONE);
         while let Some(page) = found.take_if(|it| it.entry.is_page()) {
-            found = among(seek, &self.page(page.entry.id).await?, page.previous_time);
+            found = find_in(seek, &self.page(page.entry.id).await?, page.previous_time);
             // The page's largest timestamp may belong to a record before the start of the search.
             if let (None, Seek::Time { time, .. }) = (&found, seek) {
                 seek = Seek::Time {
                     time,
                     from: page.entry.end,
                 };
-                found = among(seek, &head.entries, Timestamp::NONE);
+                found = find_in(seek, &head.entries, Timestamp::NONE);
             }
         }
         Ok(found)
@@ -244,7 +244,7 @@ impl RemoteLog {
         table.borrow_mut().insert(key, Rc::downgrade(&item));
         let loading = Rc::clone(&item);
         tasks::catch_up_detached(async move {
-            let _turn = memory.catalog_requests.acquire(1).await;
+            let _permit = memory.catalog_requests.acquire(1).await;
             let result = load(bucket).await.map(|(value, bytes)| {
                 memory.keep(Rc::<Item<T>>::clone(&loading), bytes + ITEM_OVERHEAD);
                 value

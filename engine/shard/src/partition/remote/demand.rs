@@ -19,10 +19,10 @@ use crate::{clock, tasks};
 const MAX_DEMANDS: usize = 64;
 
 /// A load ends if no reader has asked for it in this time.
-pub(super) const ABANDONED: Duration = Duration::from_secs(30);
+pub(super) const ABANDON_TIMEOUT: Duration = Duration::from_secs(30);
 
-const MIN_PAUSE: Duration = Duration::from_millis(20);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// An offset that readers wait for.
 pub(super) struct Demand {
@@ -40,14 +40,14 @@ pub(super) struct Failure {
     pub(super) since: Timestamp,
     /// The start of the first failed attempt.
     first: Instant,
-    pause: Duration,
+    backoff: Duration,
     /// Whether readers get the error instead of waiting.
     is_reported: bool,
 }
 
 impl Demand {
     pub(super) fn is_abandoned(&self) -> bool {
-        elapsed(self.requested_at.get()) >= ABANDONED
+        elapsed(self.requested_at.get()) >= ABANDON_TIMEOUT
     }
 }
 
@@ -74,14 +74,14 @@ impl Failures {
         let mut failure = match previous {
             Some(previous) => Failure {
                 error,
-                pause: MAX_PAUSE.min(2 * previous.pause),
+                backoff: MAX_BACKOFF.min(2 * previous.backoff),
                 ..previous
             },
             None => Failure {
                 error,
                 since: clock::timestamp(),
                 first: started_at,
-                pause: MIN_PAUSE,
+                backoff: MIN_BACKOFF,
                 is_reported: false,
             },
         };
@@ -93,7 +93,7 @@ impl Failures {
                 millrace_log::error!(partition = partition.name(), error = %failure.error, "cannot read from remote storage");
             }
         }
-        self.0.borrow_mut().insert(failure).pause
+        self.0.borrow_mut().insert(failure).backoff
     }
 
     /// Returns the error for readers, if they should no longer wait.
@@ -145,9 +145,9 @@ impl RemoteLog {
     }
 
     async fn serve(&self, demand: &Rc<Demand>, from: Offset, max_bytes: usize) {
-        let is_wanted =
+        let is_needed =
             || !demand.is_abandoned() && self.partition().is_ok_and(|it| it.is_remote(from));
-        while is_wanted() {
+        while is_needed() {
             let mut started_at = now();
             let Some(error) = self
                 .attempt(demand, from, max_bytes, &mut started_at)
@@ -163,8 +163,8 @@ impl RemoteLog {
             self.shard.memory.admit();
             self.wake();
             sleep(pause).await;
-            while demand.requested_at.get() < started_at && is_wanted() {
-                sleep(MAX_PAUSE / 4).await;
+            while demand.requested_at.get() < started_at && is_needed() {
+                sleep(MAX_BACKOFF / 4).await;
             }
         }
     }

@@ -24,29 +24,29 @@ use crate::partition::PartitionLog;
 use crate::tasks;
 
 /// The sweep interval while loads wait for memory. Each sweep makes their readers ask again.
-const BUSY_SWEEP: Duration = Duration::from_millis(500);
+const BUSY_SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A waiting load is skipped if no reader has asked for it in this time.
-const WANTED: Duration = Duration::from_millis(1500);
+const DEMAND_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// A waiting load may evict a range that has been unused for this time. It exceeds [`WANTED`], so
+/// A waiting load may evict a range that has been unused for this time. It exceeds [`DEMAND_TIMEOUT`], so
 /// the loads of a paused consumer do not evict each other.
-const LEASE: Duration = Duration::from_secs(3);
+const LEASE_TIME: Duration = Duration::from_secs(3);
 
 /// A waiting load may evict any range of this age, so slow readers take turns with the others.
-const TURN: Duration = Duration::from_secs(10);
+const MAX_PROTECTED_AGE: Duration = Duration::from_secs(10);
 
 /// Unused data is kept for the default of `max.poll.interval.ms`.
-const IDLE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Limits the length of the partitions' lists of ranges if objects are small.
-const MAX_PASSED: usize = 256;
+const MAX_EVICTABLE: usize = 256;
 
 /// Heads, pages and indexes may use the limit divided by this.
-const CATALOG_PART: usize = 8;
+const CATALOG_DIVISOR: usize = 8;
 
 /// Maximum concurrent requests for heads, pages and indexes.
-const CATALOG_REQUESTS: usize = 64;
+const MAX_CATALOG_REQUESTS: usize = 64;
 
 pub(super) struct Memory {
     loan: OnceCell<CacheLoan<ShardDisk>>,
@@ -56,11 +56,11 @@ pub(super) struct Memory {
     catalog: RefCell<VecDeque<(Rc<dyn Any>, usize)>>,
     pub(super) catalog_requests: MemoryBudget,
     logs: RefCell<Vec<Rc<RemoteLog>>>,
-    passed: RefCell<VecDeque<(Weak<RemoteLog>, Weak<CachedRange>)>>,
+    evictable: RefCell<VecDeque<(Weak<RemoteLog>, Weak<CachedRange>)>>,
     waiters: RefCell<VecDeque<Rc<Waiter>>>,
     has_waiters: Notify,
     /// Whether read-ahead has lacked memory since the last sweep.
-    is_short: Cell<bool>,
+    is_exhausted: Cell<bool>,
 }
 
 struct Waiter {
@@ -100,12 +100,12 @@ impl Default for Memory {
             range_bytes: Cell::new(0),
             catalog_bytes: Cell::new(0),
             catalog: RefCell::default(),
-            catalog_requests: MemoryBudget::new(CATALOG_REQUESTS, usize::MAX),
+            catalog_requests: MemoryBudget::new(MAX_CATALOG_REQUESTS, usize::MAX),
             logs: RefCell::default(),
-            passed: RefCell::default(),
+            evictable: RefCell::default(),
             waiters: RefCell::default(),
             has_waiters: Notify::default(),
-            is_short: Cell::new(false),
+            is_exhausted: Cell::new(false),
         }
     }
 }
@@ -126,13 +126,13 @@ impl Memory {
 
     /// Takes memory if it is free and no load waits for it.
     pub(super) fn try_acquire(self: &Rc<Self>, bytes: usize) -> Option<Charge> {
-        (self.next_waiter().is_none() && self.make_room(bytes)).then(|| self.charge(bytes))
+        (self.next_waiter().is_none() && self.reclaim(bytes)).then(|| self.charge(bytes))
     }
 
     /// Takes memory for read-ahead, leaving `spare` bytes for other readers.
     pub(super) fn try_acquire_ahead(self: &Rc<Self>, bytes: usize, spare: usize) -> Option<Charge> {
-        let fits = self.next_waiter().is_none() && self.make_room(bytes + spare);
-        self.is_short.update(|it| it || !fits);
+        let fits = self.next_waiter().is_none() && self.reclaim(bytes + spare);
+        self.is_exhausted.update(|it| it || !fits);
         fits.then(|| self.charge(bytes))
     }
 
@@ -159,7 +159,7 @@ impl Memory {
     /// Grants memory to the waiting loads that fit.
     pub(super) fn admit(self: &Rc<Self>) {
         while let Some((at, waiter)) = self.next_waiter()
-            && self.make_room(waiter.bytes)
+            && self.reclaim(waiter.bytes)
         {
             self.waiters.borrow_mut().remove(at);
             waiter.charge.set(Some(self.charge(waiter.bytes)));
@@ -168,16 +168,16 @@ impl Memory {
     }
 
     /// Allows the eviction of a range.
-    pub(super) fn pass(self: &Rc<Self>, log: &Rc<RemoteLog>, range: Rc<CachedRange>) {
-        if range.is_passed.replace(true) {
+    pub(super) fn mark_evictable(self: &Rc<Self>, log: &Rc<RemoteLog>, range: Rc<CachedRange>) {
+        if range.is_evictable.replace(true) {
             return;
         }
-        self.passed
+        self.evictable
             .borrow_mut()
             .push_back((Rc::downgrade(log), Rc::downgrade(&range)));
         drop(range);
-        if self.passed.borrow().len() > MAX_PASSED {
-            self.evict_passed();
+        if self.evictable.borrow().len() > MAX_EVICTABLE {
+            self.evict_next();
         }
         self.admit();
     }
@@ -187,7 +187,7 @@ impl Memory {
         if self.logs.borrow().is_empty() {
             return;
         }
-        self.trim_catalog((self.limit() / CATALOG_PART).saturating_sub(bytes));
+        self.trim_catalog((self.limit() / CATALOG_DIVISOR).saturating_sub(bytes));
         self.catalog.borrow_mut().push_back((item, bytes));
         self.catalog_bytes.update(|it| it + bytes);
         self.update_loan();
@@ -212,7 +212,8 @@ impl Memory {
     pub(super) fn share(&self) -> usize {
         let (logs, now) = (self.logs.borrow(), millrace_runtime::now());
         let active = logs.iter().filter(|log| {
-            log.used.get().is_some_and(|it| now < it + LEASE) && !log.ranges.borrow().is_empty()
+            log.used.get().is_some_and(|it| now < it + LEASE_TIME)
+                && !log.ranges.borrow().is_empty()
         });
         self.range_limit() / active.count().max(1)
     }
@@ -222,7 +223,7 @@ impl Memory {
     }
 
     fn range_limit(&self) -> usize {
-        self.limit() - self.limit() / CATALOG_PART
+        self.limit() - self.limit() / CATALOG_DIVISOR
     }
 
     fn charge(self: &Rc<Self>, bytes: usize) -> Charge {
@@ -244,13 +245,13 @@ impl Memory {
         let (waiters, now) = (self.waiters.borrow(), millrace_runtime::now());
         let at = waiters
             .iter()
-            .position(|it| now < it.demand.requested_at.get() + WANTED)?;
+            .position(|it| now < it.demand.requested_at.get() + DEMAND_TIMEOUT)?;
         Some((at, Rc::clone(&waiters[at])))
     }
 
-    fn make_room(&self, bytes: usize) -> bool {
+    fn reclaim(&self, bytes: usize) -> bool {
         while self.range_bytes.get() > self.range_limit().saturating_sub(bytes) {
-            if !self.evict_passed() {
+            if !self.evict_next() {
                 return false;
             }
         }
@@ -258,12 +259,12 @@ impl Memory {
     }
 
     /// Returns `false` if there is no candidate.
-    fn evict_passed(&self) -> bool {
-        let Some((log, range)) = self.passed.borrow_mut().pop_front() else {
+    fn evict_next(&self) -> bool {
+        let Some((log, range)) = self.evictable.borrow_mut().pop_front() else {
             return false;
         };
         if let (Some(log), Some(range)) = (log.upgrade(), range.upgrade())
-            && range.is_passed.get()
+            && range.is_evictable.get()
         {
             log.remove(&range);
         }
@@ -281,9 +282,9 @@ impl Memory {
     async fn sweep_until_idle(self: &Rc<Self>) {
         while !self.logs.borrow().is_empty() {
             if self.waiters.borrow().is_empty() {
-                or(self.has_waiters.notified(), sleep(LEASE)).await;
+                or(self.has_waiters.notified(), sleep(LEASE_TIME)).await;
             }
-            sleep(BUSY_SWEEP).await;
+            sleep(BUSY_SWEEP_INTERVAL).await;
             self.sweep();
         }
         self.trim_catalog(0);
@@ -298,14 +299,14 @@ impl Memory {
             }
         }
         self.admit();
-        let (is_short, has_waiters) = (self.is_short.take(), !self.waiters.borrow().is_empty());
+        let (is_short, has_waiters) = (self.is_exhausted.take(), !self.waiters.borrow().is_empty());
         let mut is_needed = true;
         for log in self.logs() {
-            is_needed = is_needed && (self.next_waiter().is_some() || !self.make_room(0));
-            let unused = log.used.get().map_or(IDLE, elapsed);
-            let is_idle = log.partition().is_err() || unused >= IDLE;
+            is_needed = is_needed && (self.next_waiter().is_some() || !self.reclaim(0));
+            let unused = log.used.get().map_or(IDLE_TIMEOUT, elapsed);
+            let is_idle = log.partition().is_err() || unused >= IDLE_TIMEOUT;
             // Read-ahead displaces only that of a partition whose readers have stopped.
-            let is_displaced = is_short && unused >= TURN;
+            let is_displaced = is_short && unused >= MAX_PROTECTED_AGE;
             log.ranges
                 .borrow_mut()
                 .retain(|range| !is_idle && !is_expired(range, is_needed, is_displaced));
@@ -331,7 +332,7 @@ fn is_expired(range: &CachedRange, is_needed: bool, is_displaced: bool) -> bool 
         return false;
     };
     let unused = elapsed(range.used.get());
-    is_needed && (unused >= LEASE || elapsed(contents.loaded) >= TURN)
-        || (is_displaced || range.is_passed.get()) && unused >= TURN
-        || unused >= IDLE
+    is_needed && (unused >= LEASE_TIME || elapsed(contents.loaded) >= MAX_PROTECTED_AGE)
+        || (is_displaced || range.is_evictable.get()) && unused >= MAX_PROTECTED_AGE
+        || unused >= IDLE_TIMEOUT
 }

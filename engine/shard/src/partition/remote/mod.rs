@@ -173,7 +173,7 @@ impl<'a> RemoteReader<'a> {
         let remote = self.partition.remote.get_or_init(|| {
             Rc::new(RemoteLog {
                 id: self.partition.id,
-                partition: Weak::clone(&self.partition.me),
+                partition: Weak::clone(&self.partition.weak_self),
                 shard: Rc::clone(&self.partition.context.remote),
                 catalog: Catalog::default(),
                 ranges: RefCell::default(),
@@ -195,7 +195,7 @@ impl RemoteLog {
         let open = self
             .partition
             .upgrade()
-            .filter(|it| it.ended_with().is_none());
+            .filter(|it| it.close_reason().is_none());
         open.ok_or_else(|| unavailable("the partition is closed"))
     }
 

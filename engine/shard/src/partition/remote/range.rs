@@ -53,7 +53,7 @@ pub(super) struct CachedRange {
     pub(super) consumed: Cell<Option<Offset>>,
     /// Whether a consumer is expected to read it.
     pub(super) has_consumer: Cell<bool>,
-    pub(super) is_passed: Cell<bool>,
+    pub(super) is_evictable: Cell<bool>,
     _charge: Charge,
 }
 
@@ -149,7 +149,7 @@ impl RemoteLog {
             window: Cell::new(1),
             consumed: Cell::new(None),
             has_consumer: Cell::new(false),
-            is_passed: Cell::new(false),
+            is_evictable: Cell::new(false),
             _charge: charge,
         });
         self.ranges.borrow_mut().push(Rc::clone(&range));

@@ -38,11 +38,11 @@ impl RemoteLog {
         // The share also holds the current range and a reserve for new readers.
         let share = memory.share();
         let len = (share / (MAX_WINDOW + 2)).clamp(MIN_RANGE, MAX_RANGE);
-        let fitting = (share / len).saturating_sub(1);
-        if window == MAX_WINDOW || window > fitting {
+        let max_ranges = (share / len).saturating_sub(1);
+        if window == MAX_WINDOW || window > max_ranges {
             memory.request_limit((MAX_WINDOW + 2) * MAX_RANGE);
         }
-        let window = window.min(fitting);
+        let window = window.min(max_ranges);
         for _ in 0..window {
             if next >= end {
                 return Ok(());

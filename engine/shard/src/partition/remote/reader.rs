@@ -53,7 +53,7 @@ impl RemoteReader<'_> {
     /// The store cannot be read at this offset.
     pub fn prepare_read(self, from: Offset) -> Result<RecordLocation, ReadError> {
         if let Some(remote) = self.partition.remote.get() {
-            remote.pass_ranges_before(from);
+            remote.release_ranges_before(from);
         }
         match self.partition.is_remote(from)
             && self
@@ -69,7 +69,7 @@ impl RemoteReader<'_> {
     /// Like [`Self::prepare_read`], but starts no load. An error counts as the end of the load.
     pub fn is_loading(self, from: Offset) -> bool {
         self.partition.remote.get().is_some_and(|remote| {
-            remote.pass_ranges_before(from);
+            remote.release_ranges_before(from);
             self.partition.is_remote(from)
                 && remote.current(from).is_none()
                 && remote.renew_demand(from).unwrap_or(false)
@@ -98,38 +98,42 @@ impl RemoteReader<'_> {
         if from >= end {
             return Ok(Some(LogRead::default()));
         }
-        remote.pass_ranges_before(from);
+        remote.release_ranges_before(from);
         let mut cached = remote.find(from, max_bytes, access)?;
         if cached.is_none() {
             return Ok(None);
         }
-        let (mut runs, mut aborted, mut next, mut room) = (Vec::new(), Vec::new(), from, max_bytes);
+        let (mut runs, mut aborted, mut next, mut remaining) =
+            (Vec::new(), Vec::new(), from, max_bytes);
         while let Some(cached_range) = cached.take() {
             let contents = cached_range
                 .contents
                 .get()
                 .expect("a current range is loaded");
-            let mut more = self
-                .partition
-                .log
-                .select_frames(&contents.blocks, next..end, room);
-            if more.is_empty() && runs.is_empty() {
+            let mut new_runs =
+                self.partition
+                    .log
+                    .select_frames(&contents.blocks, next..end, remaining);
+            if new_runs.is_empty() && runs.is_empty() {
                 // Compaction has merged frames across the local start offset.
-                more = self
+                new_runs = self
                     .partition
                     .log
                     .select_frames(&contents.blocks, range.clone(), 0);
             }
-            let len: usize = more.iter().map(|run| run.range.len()).sum();
-            let Some(last) = more.last().filter(|_| runs.is_empty() || len <= room) else {
+            let len: usize = new_runs.iter().map(|run| run.range.len()).sum();
+            let Some(last) = new_runs
+                .last()
+                .filter(|_| runs.is_empty() || len <= remaining)
+            else {
                 break;
             };
             let overlaps =
-                |it: &&AbortedTransaction| it.first < last.next && it.marker >= more[0].base;
+                |it: &&AbortedTransaction| it.first < last.next && it.marker >= new_runs[0].base;
             aborted.extend(contents.aborted.iter().filter(overlaps));
-            (next, room) = (last.next, room.saturating_sub(len));
-            runs.extend(more);
-            if next == cached_range.offsets().end && next < end && room > 0 {
+            (next, remaining) = (last.next, remaining.saturating_sub(len));
+            runs.extend(new_runs);
+            if next == cached_range.offsets().end && next < end && remaining > 0 {
                 cached = remote.current(next);
             }
             remote.record_read(cached_range, next, access);
@@ -193,7 +197,7 @@ impl RemoteLog {
         range.used.set(millrace_runtime::now());
         if access == Access::Sequential {
             range.has_consumer.set(true);
-            range.is_passed.set(false);
+            range.is_evictable.set(false);
         }
         Ok(Some(range))
     }
@@ -201,7 +205,7 @@ impl RemoteLog {
     fn record_read(self: &Rc<Self>, range: Rc<CachedRange>, to: Offset, access: Access) {
         match access {
             Access::Random if range.has_consumer.get() => {}
-            Access::Random => self.shard.memory.pass(self, range),
+            Access::Random => self.shard.memory.mark_evictable(self, range),
             Access::Sequential => {
                 let before = range.consumed.replace(Some(to));
                 if before.is_none_or(|before| before < to && to == range.offsets().end) {
@@ -213,7 +217,7 @@ impl RemoteLog {
 
     /// A range is released only when its consumer asks for a later offset, because a response may
     /// omit records that were read for it.
-    fn pass_ranges_before(self: &Rc<Self>, position: Offset) {
+    fn release_ranges_before(self: &Rc<Self>, position: Offset) {
         let local_start = self.partition().map_or(position, |it| it.local_start());
         let is_behind = |range: &&Rc<CachedRange>| {
             let end = range.offsets().end.min(local_start);
@@ -222,16 +226,16 @@ impl RemoteLog {
                 .get()
                 .is_some_and(|to| (end..=position).contains(&to))
         };
-        let behind: Vec<_> = self
+        let consumed: Vec<_> = self
             .ranges
             .borrow()
             .iter()
             .filter(is_behind)
             .cloned()
             .collect();
-        for range in behind {
+        for range in consumed {
             range.consumed.set(None);
-            self.shard.memory.pass(self, range);
+            self.shard.memory.mark_evictable(self, range);
         }
     }
 }

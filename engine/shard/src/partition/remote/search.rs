@@ -104,7 +104,7 @@ impl RemoteReader<'_> {
     /// remembered, so monitoring the lag of a stopped group causes no further requests.
     #[boxed]
     pub async fn time_at(&self, offset: Offset, deadline: Instant) -> Option<Timestamp> {
-        let known = || {
+        let cached = || {
             self.partition
                 .remote
                 .get()?
@@ -113,20 +113,20 @@ impl RemoteReader<'_> {
                 .get(&offset)
                 .copied()
         };
-        if known().is_none() {
-            start_time_lookup(self.partition.me.upgrade()?, offset);
+        if cached().is_none() {
+            start_time_lookup(self.partition.weak_self.upgrade()?, offset);
         }
-        let found = async {
-            while known()?.is_none() {
+        let lookup = async {
+            while cached()?.is_none() {
                 self.changed().await.ok()?;
             }
-            known()?
+            cached()?
         };
-        let late = async {
+        let timeout = async {
             Sleep::until(deadline).await;
             None
         };
-        or(found, late).await
+        or(lookup, timeout).await
     }
 
     pub(in crate::partition) fn max_timestamp(self) -> Timestamp {

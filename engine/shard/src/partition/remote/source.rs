@@ -15,13 +15,13 @@ use millrace_runtime::{elapsed, now, sleep};
 use millrace_storage::ReadError;
 use millrace_tier::{Head, Priority, TierError, keys};
 
-use super::demand::{ABANDONED, Failure, Failures};
+use super::demand::{ABANDON_TIMEOUT, Failure, Failures};
 use super::{RemoteLog, RemoteReader, unavailable};
 use crate::tasks;
 
 #[derive(Default)]
 pub(in crate::partition) struct Source {
-    known: Cell<Option<Summary>>,
+    cached: Cell<Option<Summary>>,
     state: Cell<PollState>,
     /// The end of the last poll's request.
     polled: Cell<Option<Instant>>,
@@ -56,10 +56,10 @@ impl Source {
         if head.is_purged {
             return Err(TierError::Deleted);
         }
-        let known = self.summary();
-        self.known.set(Some(Summary {
-            start: known.start.max(head.log_start),
-            end: known.end.max(head.tiered_end),
+        let previous = self.summary();
+        self.cached.set(Some(Summary {
+            start: previous.start.max(head.log_start),
+            end: previous.end.max(head.tiered_end),
             max_timestamp: head.max_timestamp(),
         }));
         Ok(())
@@ -70,7 +70,7 @@ impl Source {
     }
 
     pub(in crate::partition) fn end(&self) -> Option<Offset> {
-        self.known.get().map(|it| it.end)
+        self.cached.get().map(|it| it.end)
     }
 
     pub(super) fn max_timestamp(&self) -> Timestamp {
@@ -84,7 +84,7 @@ impl Source {
     }
 
     fn summary(&self) -> Summary {
-        self.known.get().unwrap_or_default()
+        self.cached.get().unwrap_or_default()
     }
 }
 
@@ -138,7 +138,7 @@ impl RemoteReader<'_> {
         if source
             .polled
             .get()
-            .is_some_and(|it| elapsed(it) >= ABANDONED)
+            .is_some_and(|it| elapsed(it) >= ABANDON_TIMEOUT)
         {
             source.failures.clear();
         }
@@ -153,7 +153,7 @@ impl RemoteLog {
         self.update_source(|source| {
             match result {
                 Ok(()) => {
-                    source.known.set(Some(source.summary()));
+                    source.cached.set(Some(source.summary()));
                     source.failures.clear();
                 }
                 Err(error) => pause = source.failures.add(&self, error, started_at),

@@ -19,9 +19,9 @@ pub(super) struct Backlogs(HashMap<LogId, (SessionId, u64)>);
 impl Backlogs {
     /// Returns whether the next read is throttled, for a follower that lags by `lag` records.
     pub(super) fn throttles(&mut self, log: LogId, session: SessionId, lag: u64) -> bool {
-        let (known, backlog) = self.0.entry(log).or_insert((session, lag));
-        if *known != session {
-            (*known, *backlog) = (session, lag);
+        let (last_session, backlog) = self.0.entry(log).or_insert((session, lag));
+        if *last_session != session {
+            (*last_session, *backlog) = (session, lag);
         }
         lag <= *backlog
     }
@@ -58,16 +58,16 @@ mod tests {
         let mut backlogs = Backlogs::default();
         for produced_per_wait in [0, 1, RUN, 40 * RUN] {
             let session = BrokerEpoch(produced_per_wait).into();
-            let (mut lag, mut waits) = (200 * RUN, 0);
-            while lag > 0 && waits < 1000 {
+            let (mut lag, mut throttled_reads) = (200 * RUN, 0);
+            while lag > 0 && throttled_reads < 1000 {
                 if backlogs.throttles(log, session, lag) {
                     backlogs.reduce(log, RUN);
                     lag += produced_per_wait;
-                    waits += 1;
+                    throttled_reads += 1;
                 }
                 lag = lag.saturating_sub(RUN);
             }
-            assert_eq!((lag, waits), (0, 200), "{produced_per_wait}");
+            assert_eq!((lag, throttled_reads), (0, 200), "{produced_per_wait}");
         }
     }
 }

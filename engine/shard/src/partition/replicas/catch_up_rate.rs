@@ -20,24 +20,24 @@ use crate::metrics::{Counter, ShardMetrics};
 const BURST_BYTES: u64 = 32 << 20;
 
 /// Idle time after which all followers count as caught up and the state is reset.
-const OVER: Duration = Duration::from_secs(1);
+const IDLE_RESET_TIME: Duration = Duration::from_secs(1);
 
 /// Time allowed for a follower to finish writing the data that it has received.
-const SETTLING: Duration = Duration::from_millis(50);
+const SETTLING_TIME: Duration = Duration::from_millis(50);
 
 /// Length of the pause that measures the baseline. A busy broker receives a few hundred batches in
 /// this time.
-const QUIET: Duration = Duration::from_millis(300);
+const BASELINE_TIME: Duration = Duration::from_millis(300);
 
 /// Time between pauses, which therefore cost a few percent.
-const SENDING: Duration = Duration::from_secs(10);
+const SENDING_TIME: Duration = Duration::from_secs(10);
 
 /// Interval between rate adjustments, long enough to include the effect of a flush on the
 /// follower's device.
 const ADJUSTMENT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Initial rate in bytes per second if producers are active.
-const FIRST: u64 = 64 << 20;
+const INITIAL_RATE: u64 = 64 << 20;
 
 /// Minimum rate in bytes per second, on top of twice the produce rate. A slower follower would
 /// never catch up.
@@ -54,13 +54,13 @@ const COLLECTION_TIMEOUT: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A rate in bytes per second that is effectively unlimited.
-const ANY: u64 = 1 << 40;
+const UNLIMITED_RATE: u64 = 1 << 40;
 
 /// Cumulative producer statistics at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerLoad {
     /// Histogram of the time that batches waited for the device.
-    pub(super) waits: Counts,
+    pub(super) latencies: Counts,
     /// Bytes produced.
     pub(super) bytes: u64,
 }
@@ -69,25 +69,25 @@ impl ProducerLoad {
     /// Returns a shard's current statistics.
     pub fn of(metrics: &ShardMetrics) -> Self {
         Self {
-            waits: metrics.counts(Stage::Device),
+            latencies: metrics.counts(Stage::Device),
             bytes: metrics.counter(Counter::BytesIn),
         }
     }
 
     /// Adds the statistics of another shard.
     pub fn add(&mut self, other: &Self) {
-        self.waits.merge(&other.waits);
+        self.latencies.merge(&other.latencies);
         self.bytes += other.bytes;
     }
 }
 
 #[derive(Debug)]
 enum Phase {
-    AtOnce,
+    Burst,
     Settling {
         since: Instant,
     },
-    Quiet {
+    Baseline {
         since: Instant,
         before: ProducerLoad,
     },
@@ -105,7 +105,7 @@ pub(super) struct CatchUpRate {
     slowdown: NonZeroU32,
     phase: Phase,
     /// The baseline: the producers' p99 latency in nanoseconds while nothing is sent.
-    usual: Option<u64>,
+    baseline: Option<u64>,
     rate: u64,
     /// Bytes sent since the phase began or the rate changed.
     sent: u64,
@@ -118,9 +118,9 @@ impl CatchUpRate {
     pub(super) fn new(slowdown: NonZeroU32) -> Self {
         Self {
             slowdown,
-            phase: Phase::AtOnce,
-            usual: None,
-            rate: ANY,
+            phase: Phase::Burst,
+            baseline: None,
+            rate: UNLIMITED_RATE,
             sent: 0,
             last_sent: None,
             collecting_since: None,
@@ -140,29 +140,32 @@ impl CatchUpRate {
 
     /// Returns whether the caller may send now.
     pub(super) fn turn(&mut self, now: Instant) -> Permission {
-        let passed = |since: Instant| now.saturating_duration_since(since);
-        if self.last_sent.is_some_and(|last| passed(last) > OVER) {
+        let elapsed = |since: Instant| now.saturating_duration_since(since);
+        if self
+            .last_sent
+            .is_some_and(|last| elapsed(last) > IDLE_RESET_TIME)
+        {
             *self = Self::new(self.slowdown);
         }
         let due = match &self.phase {
-            Phase::AtOnce if self.sent < BURST_BYTES => return Permission::Now,
-            Phase::AtOnce => return self.pause(now),
-            Phase::Settling { since } => *since + SETTLING,
-            Phase::Quiet { since, .. } => *since + QUIET,
+            Phase::Burst if self.sent < BURST_BYTES => return Permission::Now,
+            Phase::Burst => return self.pause(now),
+            Phase::Settling { since } => *since + SETTLING_TIME,
+            Phase::Baseline { since, .. } => *since + BASELINE_TIME,
             Phase::Sending { adjusted_at, .. } => *adjusted_at + ADJUSTMENT_INTERVAL,
         };
-        let left = due.saturating_duration_since(now);
-        if left.is_zero()
+        let remaining = due.saturating_duration_since(now);
+        if remaining.is_zero()
             && self
                 .collecting_since
-                .is_none_or(|requested_at| passed(requested_at) >= COLLECTION_TIMEOUT)
+                .is_none_or(|requested_at| elapsed(requested_at) >= COLLECTION_TIMEOUT)
         {
             self.collecting_since = Some(now);
             return Permission::CollectStatistics;
         }
         match self.phase {
             Phase::Sending { .. } => Permission::Now,
-            _ => Permission::In(left.max(RETRY_INTERVAL)),
+            _ => Permission::In(remaining.max(RETRY_INTERVAL)),
         }
     }
 
@@ -173,15 +176,15 @@ impl CatchUpRate {
             return;
         }
         match &self.phase {
-            Phase::AtOnce => {}
+            Phase::Burst => {}
             Phase::Settling { .. } => {
                 let before = produced;
-                self.phase = Phase::Quiet { since: now, before };
+                self.phase = Phase::Baseline { since: now, before };
             }
-            Phase::Quiet { before, .. } => {
-                let waits = produced.waits.since(&before.waits);
-                self.update_baseline(&waits);
-                self.send(now + SENDING, now, produced);
+            Phase::Baseline { before, .. } => {
+                let latencies = produced.latencies.since(&before.latencies);
+                self.update_baseline(&latencies);
+                self.send(now + SENDING_TIME, now, produced);
             }
             Phase::Sending {
                 until,
@@ -189,13 +192,13 @@ impl CatchUpRate {
                 before,
             } => {
                 let (until, elapsed) = (*until, now.saturating_duration_since(*adjusted_at));
-                let waits = produced.waits.since(&before.waits);
+                let latencies = produced.latencies.since(&before.latencies);
                 let added = produced.bytes.saturating_sub(before.bytes);
-                if !waits.is_empty() && (self.usual.is_none() || now >= until) {
+                if !latencies.is_empty() && (self.baseline.is_none() || now >= until) {
                     self.pause(now);
                     return;
                 }
-                self.adapt(&waits, per_second(added, elapsed), elapsed);
+                self.adapt(&latencies, per_second(added, elapsed), elapsed);
                 self.send(until, now, produced);
             }
         }
@@ -203,7 +206,7 @@ impl CatchUpRate {
 
     fn pause(&mut self, now: Instant) -> Permission {
         self.phase = Phase::Settling { since: now };
-        Permission::In(SETTLING)
+        Permission::In(SETTLING_TIME)
     }
 
     fn send(&mut self, until: Instant, adjusted_at: Instant, before: ProducerLoad) {
@@ -216,16 +219,16 @@ impl CatchUpRate {
     }
 
     /// Updates the baseline from the latencies measured during a pause.
-    fn update_baseline(&mut self, waits: &Counts) {
-        let slowest = (!waits.is_empty()).then(|| waits.quantile(0.99));
-        self.usual = match (self.usual, slowest) {
-            (Some(usual), Some(slowest)) => Some(usual.midpoint(slowest)),
+    fn update_baseline(&mut self, latencies: &Counts) {
+        let slowest = (!latencies.is_empty()).then(|| latencies.quantile(0.99));
+        self.baseline = match (self.baseline, slowest) {
+            (Some(baseline), Some(slowest)) => Some(baseline.midpoint(slowest)),
             (None, Some(slowest)) => {
-                self.rate = FIRST;
+                self.rate = INITIAL_RATE;
                 Some(slowest)
             }
             (_, None) => {
-                self.rate = ANY;
+                self.rate = UNLIMITED_RATE;
                 None
             }
         };
@@ -233,19 +236,19 @@ impl CatchUpRate {
 
     /// Adjusts the rate from the latencies measured while sending for `elapsed`. `added` is the
     /// produce rate in bytes per second.
-    fn adapt(&mut self, waits: &Counts, added: u64, elapsed: Duration) {
-        let Some(usual) = self.usual else {
+    fn adapt(&mut self, latencies: &Counts, added: u64, elapsed: Duration) {
+        let Some(baseline) = self.baseline else {
             return;
         };
         let times = u64::from(self.slowdown.get());
-        let tolerated = usual.max(SHORT).saturating_mul(times);
-        let rate = match waits.is_empty() {
+        let tolerated = baseline.max(SHORT).saturating_mul(times);
+        let rate = match latencies.is_empty() {
             true => self.rate * 2,
-            false if waits.quantile(0.99) <= tolerated => self.rate / 10 * 11,
+            false if latencies.quantile(0.99) <= tolerated => self.rate / 10 * 11,
             // The achieved rate may have been below the limit.
             false => self.rate.min(per_second(self.sent, elapsed)) / 10 * 7,
         };
-        self.rate = rate.max(MIN_RATE + 2 * added).min(ANY);
+        self.rate = rate.max(MIN_RATE + 2 * added).min(UNLIMITED_RATE);
     }
 }
 
@@ -258,12 +261,12 @@ fn per_second(bytes: u64, time: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// A model broker whose device delivers `gives` bytes per second. Producer latency starts at 1
+    /// A model broker whose device delivers `bandwidth` bytes per second. Producer latency starts at 1
     /// ms and grows with the load.
     struct Broker {
-        gives: f64,
-        produces: bool,
-        waits: Vec<u64>,
+        bandwidth: f64,
+        has_producers: bool,
+        latencies: Vec<u64>,
         now: Instant,
         catch_up_rate: CatchUpRate,
     }
@@ -271,57 +274,58 @@ mod tests {
     const RUN: u64 = 256 << 10;
 
     impl Broker {
-        fn new(gives: f64, produces: bool) -> Self {
+        fn new(bandwidth: f64, has_producers: bool) -> Self {
             Self {
-                gives,
-                produces,
-                waits: Vec::new(),
+                bandwidth,
+                has_producers,
+                latencies: Vec::new(),
                 now: Instant::now(),
                 catch_up_rate: CatchUpRate::new(NonZeroU32::new(2).expect("two is not zero")),
             }
         }
 
-        fn produced(waits: &[u64]) -> ProducerLoad {
-            let mut sorted = waits.to_vec();
+        fn produced(latencies: &[u64]) -> ProducerLoad {
+            let mut sorted = latencies.to_vec();
             sorted.sort_unstable();
             let mut counts = Counts::default();
             for group in sorted.chunk_by(|a, b| a == b) {
                 counts.counts.push((group[0], group.len() as u64));
             }
             ProducerLoad {
-                waits: counts,
+                latencies: counts,
                 bytes: 0,
             }
         }
 
         /// Sends for `time`, and returns the bytes per second and the producers' p99 latency.
         fn send(&mut self, time: Duration) -> (f64, u64) {
-            let (started_at, first, mut sent) = (self.now, self.waits.len(), 0);
+            let (started_at, first, mut sent) = (self.now, self.latencies.len(), 0);
             while self.now - started_at < time {
-                let (rate, takes) = match self.catch_up_rate.turn(self.now) {
+                let (rate, duration) = match self.catch_up_rate.turn(self.now) {
                     Permission::Now => {
-                        let rate = (self.catch_up_rate.rate() as f64).min(self.gives);
+                        let rate = (self.catch_up_rate.rate() as f64).min(self.bandwidth);
                         self.catch_up_rate.sent(RUN, self.now);
                         sent += RUN;
                         (rate, Duration::from_secs_f64(RUN as f64 / rate))
                     }
                     Permission::In(wait) => (0.0, wait),
                     Permission::CollectStatistics => {
-                        let produced = Self::produced(&self.waits);
+                        let produced = Self::produced(&self.latencies);
                         self.catch_up_rate.learn(self.now, produced);
                         continue;
                     }
                 };
                 let mut until = Duration::ZERO;
-                while self.produces && until < takes {
-                    let busy = rate / self.gives;
-                    self.waits.push((1_000_000.0 * (1.0 + 4.0 * busy)) as u64);
+                while self.has_producers && until < duration {
+                    let busy = rate / self.bandwidth;
+                    self.latencies
+                        .push((1_000_000.0 * (1.0 + 4.0 * busy)) as u64);
                     until += Duration::from_millis(1);
                 }
-                self.now += takes;
+                self.now += duration;
             }
-            let meanwhile = Self::produced(&self.waits[first..]).waits;
-            (sent as f64 / time.as_secs_f64(), meanwhile.quantile(0.99))
+            let latencies = Self::produced(&self.latencies[first..]).latencies;
+            (sent as f64 / time.as_secs_f64(), latencies.quantile(0.99))
         }
     }
 
@@ -346,7 +350,7 @@ mod tests {
     fn producers_that_start_later_are_considered() {
         let mut broker = Broker::new(1e9, false);
         broker.send(Duration::from_secs(5));
-        broker.produces = true;
+        broker.has_producers = true;
         broker.send(Duration::from_secs(10));
         let (_, slowest) = broker.send(Duration::from_secs(10));
         assert!(slowest < 2_200_000, "{slowest}");
@@ -357,11 +361,14 @@ mod tests {
         let mut broker = Broker::new(1e9, true);
         for _ in 0..3 {
             for _ in 0..BURST_BYTES / RUN {
-                let turn = broker.catch_up_rate.turn(broker.now);
-                assert_eq!((turn, broker.catch_up_rate.rate()), (Permission::Now, ANY));
+                let permission = broker.catch_up_rate.turn(broker.now);
+                assert_eq!(
+                    (permission, broker.catch_up_rate.rate()),
+                    (Permission::Now, UNLIMITED_RATE)
+                );
                 broker.catch_up_rate.sent(RUN, broker.now);
             }
-            broker.now += 2 * OVER;
+            broker.now += 2 * IDLE_RESET_TIME;
         }
     }
 
@@ -369,7 +376,7 @@ mod tests {
     fn one_task_collects_statistics_and_the_others_continue() {
         let mut catch_up_rate = CatchUpRate::new(NonZeroU32::MIN);
         let mut now = Instant::now();
-        catch_up_rate.send(now + SENDING, now, ProducerLoad::default());
+        catch_up_rate.send(now + SENDING_TIME, now, ProducerLoad::default());
         now += ADJUSTMENT_INTERVAL;
         assert_eq!(catch_up_rate.turn(now), Permission::CollectStatistics);
         assert_eq!(catch_up_rate.turn(now), Permission::Now);
@@ -390,14 +397,14 @@ mod tests {
     #[test]
     fn the_catch_up_rate_exceeds_the_produce_rate() {
         let mut catch_up_rate = CatchUpRate::new(NonZeroU32::MIN);
-        catch_up_rate.usual = Some(1_000);
-        let waits = Counts {
+        catch_up_rate.baseline = Some(1_000);
+        let latencies = Counts {
             sum_ns: 0,
             counts: vec![(1_000_000, 100)],
         };
-        catch_up_rate.adapt(&waits, 100 << 20, ADJUSTMENT_INTERVAL);
+        catch_up_rate.adapt(&latencies, 100 << 20, ADJUSTMENT_INTERVAL);
         assert_eq!(catch_up_rate.rate, MIN_RATE + (200 << 20));
-        catch_up_rate.adapt(&waits, 0, ADJUSTMENT_INTERVAL);
+        catch_up_rate.adapt(&latencies, 0, ADJUSTMENT_INTERVAL);
         assert_eq!(catch_up_rate.rate, MIN_RATE);
     }
 }

@@ -58,7 +58,7 @@ pub struct ReplicaContextParts {
     /// The shard's memory budget.
     pub budget: MemoryBudget,
     /// Schedules maintenance of a log at a wall-clock time.
-    pub(crate) wake_for: Box<dyn Fn(LogId, Timestamp)>,
+    pub(crate) schedule_maintenance: Box<dyn Fn(LogId, Timestamp)>,
     /// Starts giving up the eligibility of a corrupt replica.
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
     /// Sends a command to the controller.
@@ -88,7 +88,7 @@ pub struct ReplicaContext {
     pub(super) throttle: Arc<Throttle>,
     pub(super) produced: CollectProducerLoad,
     pub(super) feature_level: Box<dyn Fn() -> u16>,
-    wake_for: Box<dyn Fn(LogId, Timestamp)>,
+    schedule_maintenance: Box<dyn Fn(LogId, Timestamp)>,
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
     name_of: Box<dyn Fn(LogId) -> Rc<str>>,
     proposals: Rc<Proposals>,
@@ -129,7 +129,7 @@ impl ReplicaContext {
             throttle: parts.throttle,
             produced: parts.produced,
             feature_level: parts.feature_level,
-            wake_for: parts.wake_for,
+            schedule_maintenance: parts.schedule_maintenance,
             withdraw: parts.withdraw,
             name_of: parts.name_of,
             resignations: Rc::new(Resignations::new(Rc::clone(&proposals))),
@@ -186,8 +186,8 @@ impl ReplicaContext {
     }
 
     /// Schedules maintenance of a log at the wall-clock time `deadline`.
-    pub(crate) fn wake_for(&self, log: LogId, deadline: Timestamp) {
-        (self.wake_for)(log, deadline);
+    pub(crate) fn schedule_maintenance(&self, log: LogId, deadline: Timestamp) {
+        (self.schedule_maintenance)(log, deadline);
     }
 
     /// Schedules a tick of the partition at `at`, on the clock of [`ReplicaContext::now`].
@@ -227,7 +227,7 @@ impl ReplicaContext {
 
     /// Sends a follower's message to its leader. If the leader cannot be addressed, the partition
     /// is notified that its stream is lost.
-    pub fn pull(
+    pub fn send_to_leader(
         &self,
         partition: &Weak<Partition>,
         log: LogId,

@@ -18,7 +18,7 @@ use super::context::ReplicaContext;
 use super::pull::{Link, Puller};
 use super::snapshots;
 use super::stream::{
-    Incoming, Outgoing, StreamClass, StreamEnded, chunk_soon, put_record, unless_stalled,
+    Incoming, Outgoing, StreamClass, StreamEnded, chunk_with_timeout, put_record, unless_stalled,
 };
 use super::translate::{leader_message, watermark};
 use crate::budget::Permit;
@@ -41,15 +41,15 @@ pub(crate) struct RunPermits {
 /// Follows one shard of a leader forever. A stream is opened only when there is a message to send.
 pub(super) async fn follow<L: Link>(context: &Rc<ReplicaContext>, link: &L, puller: &Puller) {
     loop {
-        let something = puller.latest_messages.changed().notified();
+        let changed = puller.latest_messages.changed().notified();
         if puller.latest_messages.is_empty() {
-            something.await;
+            changed.await;
             continue;
         }
         let (leader, shard) = (puller.leader, puller.shard);
         match link.open(leader, shard).await {
             Ok((outgoing, incoming)) => {
-                let followed = follow_on(context, puller, outgoing, incoming).await;
+                let followed = follow_stream(context, puller, outgoing, incoming).await;
                 if let Err(reason) = followed {
                     millrace_log::info!(%leader, %shard, why = reason, "the stream from the leader ended");
                 }
@@ -68,7 +68,7 @@ type EndReason = &'static str;
 
 const ENDED: EndReason = "the stream was closed or its connection was lost";
 
-async fn follow_on(
+async fn follow_stream(
     context: &Rc<ReplicaContext>,
     puller: &Puller,
     mut outgoing: impl Outgoing,
@@ -87,12 +87,12 @@ async fn follow_on(
         write(puller, &mut outgoing).await.map_err(|_| ENDED)
     };
     let reading = async {
-        let rest = opened(puller, &mut incoming).await?;
+        let buffered = opened(puller, &mut incoming).await?;
         let mut reader = Reader {
             context,
             puller,
             incoming: &mut incoming,
-            records: RecordReader::new(rest),
+            records: RecordReader::new(buffered),
             received: vec![Bytes::new(); CHUNKS_PER_READ],
         };
         reader.read().await
@@ -106,7 +106,7 @@ async fn follow_on(
 async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), StreamEnded> {
     let mut records = BytesMut::new();
     loop {
-        let something = puller.latest_messages.changed().notified();
+        let changed = puller.latest_messages.changed().notified();
         for _ in 0..MESSAGES_PER_WRITE {
             let Some(record) = puller.next_record() else {
                 break;
@@ -118,7 +118,7 @@ async fn write(puller: &Puller, outgoing: &mut impl Outgoing) -> Result<(), Stre
         } else if puller.followed.borrow().is_empty() {
             return Ok(());
         } else {
-            something.await;
+            changed.await;
         }
     }
 }
@@ -130,7 +130,7 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
     let preface = loop {
         match reader.preface() {
             Ok(Some(preface)) => break preface,
-            Ok(None) => reader.push(chunk_soon(incoming).await.map_err(|_| ENDED)?),
+            Ok(None) => reader.push(chunk_with_timeout(incoming).await.map_err(|_| ENDED)?),
             Err(_) => return Err(INVALID_RESPONSE),
         }
     };
@@ -153,7 +153,7 @@ async fn opened(puller: &Puller, incoming: &mut impl Incoming) -> Result<ChunkQu
         match responded {
             Ok(Some(Ok(()))) => return Ok(reader.into_rest()),
             Ok(Some(Err(reason))) => return Err(reason),
-            Ok(None) => reader.push(chunk_soon(incoming).await.map_err(|_| ENDED)?),
+            Ok(None) => reader.push(chunk_with_timeout(incoming).await.map_err(|_| ENDED)?),
             Err(_) => return Err(INVALID_RESPONSE),
         }
     }
@@ -217,8 +217,8 @@ impl<I: Incoming> Reader<'_, I> {
     async fn catch_up_room(&self, len: usize) -> Permit {
         let window = &self.context.catch_up_window;
         let extending = async { match self.puller.keep_subscriptions().await {} };
-        let room = or(window.acquire(len.min(window.limit())), extending).await;
-        room.expect("the request fits, and the queue is unbounded")
+        let permit = or(window.acquire(len.min(window.limit())), extending).await;
+        permit.expect("the request fits, and the queue is unbounded")
     }
 
     /// Reserves memory for the `len` bytes that follow a record, and reads them.

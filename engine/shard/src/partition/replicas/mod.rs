@@ -58,6 +58,6 @@ pub use pull::Link;
 pub use sending::{FollowerStream, Job};
 pub use serve::{FindPartition, serve_replica_stream};
 pub(crate) use snapshots::Snapshot;
-pub(crate) use stream::chunk_soon;
+pub(crate) use stream::chunk_with_timeout;
 pub use stream::{Incoming, Outgoing, StreamClass, StreamEnded};
 pub use throttle::{ReplicationRates, Throttle};

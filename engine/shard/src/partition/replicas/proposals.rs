@@ -155,10 +155,10 @@ fn notify(queued: &Queued, outcome: Result<PartitionOutcome, ErrorCode>) {
     // Each leadership numbers its proposals from 1, so a late response must not reach the next one.
     let proposed_in = Some(queued.proposal.leader_epoch);
     let partition = queued.partition.upgrade();
-    let is_meant = |partition: &Rc<Partition>| {
-        partition.leads_in() == proposed_in || is_planted(Planted::LateAnswerCounts)
+    let is_current = |partition: &Rc<Partition>| {
+        partition.leading_epoch() == proposed_in || is_planted(Planted::LateResponseApplied)
     };
-    let Some(partition) = partition.filter(is_meant) else {
+    let Some(partition) = partition.filter(is_current) else {
         return;
     };
     partition.handle_input(handle_response(queued.proposal.id, outcome));
@@ -176,5 +176,5 @@ fn handle_response(id: ProposalId, outcome: Result<PartitionOutcome, ErrorCode>)
             (code, _) => AlterResponse::from_error(code),
         },
     };
-    Input::Leader(LeaderInput::Answered { id, response })
+    Input::Leader(LeaderInput::ProposalResponse { id, response })
 }

@@ -80,10 +80,10 @@ pub(super) struct Followed {
 impl Pullers {
     pub(super) fn new(context: &Rc<ReplicaContext>, link: impl Link + 'static) -> Self {
         let link = Rc::new(link);
-        let knows = Rc::clone(&link);
+        let routes = Rc::clone(&link);
         let context = Rc::downgrade(context);
         Self {
-            shard_of: Box::new(move |broker, log| knows.shard_of(broker, log)),
+            shard_of: Box::new(move |broker, log| routes.shard_of(broker, log)),
             start: Box::new(move |puller| {
                 let (Some(context), link) = (context.upgrade(), Rc::clone(&link)) else {
                     return;
@@ -146,8 +146,8 @@ impl Puller {
         let (log, record) = self.latest_messages.take()?;
         if record.body == FollowerBody::Unsubscribe {
             let mut followed = self.followed.borrow_mut();
-            let ends = |followed: &Followed| followed.session.number <= record.session;
-            if followed.get(&log).is_some_and(ends) {
+            let is_ended = |followed: &Followed| followed.session.number <= record.session;
+            if followed.get(&log).is_some_and(is_ended) {
                 followed.remove(&log);
             }
         }

@@ -30,7 +30,7 @@ const PARTITIONS_PER_COMMAND: usize = 1000;
 /// The shard's pending resignations.
 pub(super) struct Resignations {
     proposals: Rc<Proposals>,
-    wanted: RefCell<BTreeMap<LogId, PendingResignation>>,
+    pending: RefCell<BTreeMap<LogId, PendingResignation>>,
     runs: Cell<bool>,
 }
 
@@ -47,7 +47,7 @@ impl Resignations {
     pub(super) fn new(proposals: Rc<Proposals>) -> Self {
         Self {
             proposals,
-            wanted: RefCell::default(),
+            pending: RefCell::default(),
             runs: Cell::new(false),
         }
     }
@@ -60,13 +60,13 @@ impl Resignations {
         epoch: LeaderEpoch,
         broker_epoch: BrokerEpoch,
     ) {
-        let wanted = PendingResignation {
+        let resignation = PendingResignation {
             partition: Weak::clone(partition),
             epoch,
             at: millrace_runtime::now(),
             is_logged: false,
         };
-        self.wanted.borrow_mut().insert(log, wanted);
+        self.pending.borrow_mut().insert(log, resignation);
         if self.runs.replace(true) {
             return;
         }
@@ -78,7 +78,7 @@ impl Resignations {
     async fn run(&self, broker_epoch: BrokerEpoch) {
         loop {
             let batch = self.due();
-            if self.wanted.borrow().is_empty() {
+            if self.pending.borrow().is_empty() {
                 break;
             }
             if batch.is_empty() {
@@ -88,7 +88,7 @@ impl Resignations {
             match self.proposals.resign(broker_epoch, batch.clone()).await {
                 Ok(CommandResult::Partitions(outcomes)) => {
                     for (resignation, outcome) in batch.iter().zip(outcomes) {
-                        self.decided(*resignation, outcome.code, broker_epoch);
+                        self.handle_decision(*resignation, outcome.code, broker_epoch);
                     }
                 }
                 // A newer incarnation is replacing this broker.
@@ -105,29 +105,34 @@ impl Resignations {
 
     /// Drops obsolete resignations and returns those that are due.
     fn due(&self) -> Vec<Resignation> {
-        let mut wanted = self.wanted.borrow_mut();
-        wanted.retain(|_, wanted| {
+        let mut pending = self.pending.borrow_mut();
+        pending.retain(|_, pending| {
             // Drop it if the partition is closed or has a newer leader epoch.
-            let partition = wanted.partition.upgrade();
-            partition.is_some_and(|partition| partition.leader_epoch() == wanted.epoch)
+            let partition = pending.partition.upgrade();
+            partition.is_some_and(|partition| partition.leader_epoch() == pending.epoch)
         });
-        let resignation = |(log, wanted): (&LogId, &PendingResignation)| Resignation {
+        let resignation = |(log, pending): (&LogId, &PendingResignation)| Resignation {
             log: *log,
-            leader_epoch: wanted.epoch,
+            leader_epoch: pending.epoch,
         };
         let now = millrace_runtime::now();
-        wanted
+        pending
             .iter()
-            .filter(|(_, wanted)| wanted.at <= now)
+            .filter(|(_, pending)| pending.at <= now)
             .map(resignation)
             .take(PARTITIONS_PER_COMMAND)
             .collect()
     }
 
-    fn decided(&self, resignation: Resignation, code: ErrorCode, broker_epoch: BrokerEpoch) {
+    fn handle_decision(
+        &self,
+        resignation: Resignation,
+        code: ErrorCode,
+        broker_epoch: BrokerEpoch,
+    ) {
         let log = resignation.log;
-        let mut all = self.wanted.borrow_mut();
-        let wanted = all.get_mut(&log);
+        let mut pending = self.pending.borrow_mut();
+        let wanted = pending.get_mut(&log);
         let Some(wanted) = wanted.filter(|wanted| wanted.epoch == resignation.leader_epoch) else {
             return;
         };
@@ -135,7 +140,7 @@ impl Resignations {
         let name = partition.as_ref().map(|partition| partition.name());
         if code != ErrorCode::EligibleLeadersNotAvailable {
             millrace_log::warn!(partition = name, ?code, "resigned as leader");
-            all.remove(&log);
+            pending.remove(&log);
             return;
         }
         if let Some(proposal) = partition

@@ -41,7 +41,7 @@ use super::stream::{Outgoing, StreamClass, StreamEnded, put_record};
 use super::throttle::{Permission, RECHECK_INTERVAL, Throttled};
 use super::tier_messages::TierMessages;
 use super::translate::{leader_body, wire_mark};
-use crate::join::immediately;
+use crate::join::now_or_never;
 use crate::pages::home_bytes::share;
 use crate::pages::{Frames, Run};
 use crate::partition::Partition;
@@ -62,7 +62,7 @@ const MESSAGES_PER_WRITE: usize = 1024;
 
 /// Time for which a watermark waits to be sent together with frames. Only consumers that read from
 /// the follower need it, and each packet wakes the follower's shard, which is busy storing frames.
-const WATERMARK_HOLD: Duration = Duration::from_millis(1);
+const WATERMARK_LINGER: Duration = Duration::from_millis(1);
 
 /// A request to send frames in a session; see
 /// [`millrace_replication::partition::Effect::SendFrames`].
@@ -129,7 +129,7 @@ pub struct FollowerStream {
     is_urgent: Cell<bool>,
     live: RefCell<VecDeque<Job>>,
     /// Jobs for the background reader, by [`ReadQueue`].
-    slow: RefCell<[VecDeque<Job>; ReadQueue::COUNT]>,
+    background: RefCell<[VecDeque<Job>; ReadQueue::COUNT]>,
     /// Each partition's last session that had such a job.
     confirmed: RefCell<HashMap<LogId, SessionId>>,
     backlogs: RefCell<Backlogs>,
@@ -147,7 +147,7 @@ impl FollowerStream {
             messages: LatestMessages::default(),
             is_urgent: Cell::new(false),
             live: RefCell::default(),
-            slow: RefCell::default(),
+            background: RefCell::default(),
             confirmed: RefCell::default(),
             backlogs: RefCell::default(),
             ready: RefCell::default(),
@@ -161,13 +161,13 @@ impl FollowerStream {
             let is_urgent = !matches!(body, LeaderBody::Watermark(_));
             self.messages.put(log, (session, body));
             if is_urgent {
-                self.write_soon();
+                self.request_flush();
             }
         }
     }
 
     /// Makes the writer send the queued messages without waiting for frames.
-    pub(super) fn write_soon(&self) {
+    pub(super) fn request_flush(&self) {
         if !self.is_urgent.replace(true) {
             self.messages.changed().notify();
         }
@@ -193,12 +193,12 @@ impl FollowerStream {
             let message = LeaderMessage::Watermark(job.watermark);
             self.queue_message(job.partition.id(), job.session, message);
         }
-        self.slow.borrow_mut()[queue as usize].push_back(job);
+        self.background.borrow_mut()[queue as usize].push_back(job);
     }
 
     /// Returns the queue for a job of a follower that is catching up, or `None` if it is live.
     fn catch_up_queue(&self, job: &Job) -> Option<ReadQueue> {
-        if job.class == PullClass::CatchUp || self.may_be_held(job) {
+        if job.class == PullClass::CatchUp || self.may_be_throttled(job) {
             return Some(ReadQueue::Throttled);
         }
         let (partition, end) = (&job.partition, job.watermark.end);
@@ -218,10 +218,10 @@ impl FollowerStream {
 
     /// Returns whether a replication throttle may apply regardless of the replica's lag: the topic
     /// has throttled replicas, and this one is not in sync, so no producer waits for it.
-    fn may_be_held(&self, job: &Job) -> bool {
+    fn may_be_throttled(&self, job: &Job) -> bool {
         let settings = job.partition.log().settings();
-        let none = ThrottledReplicas::None;
-        if settings.leader_throttled == none && settings.follower_throttled == none {
+        let unthrottled = ThrottledReplicas::None;
+        if settings.leader_throttled == unthrottled && settings.follower_throttled == unthrottled {
             return false;
         }
         let mut in_sync = job.partition.followers_in_sync().into_iter();
@@ -229,7 +229,7 @@ impl FollowerStream {
     }
 
     /// Registers a partition that the follower has subscribed to on this stream.
-    pub(super) fn concerns(&self, partition: &Rc<Partition>) {
+    pub(super) fn register(&self, partition: &Rc<Partition>) {
         let weak = Rc::downgrade(partition);
         self.partitions.borrow_mut().insert(partition.id(), weak);
     }
@@ -252,10 +252,10 @@ impl FollowerStream {
     pub(super) fn end(self: &Rc<Self>) {
         self.messages.close();
         self.live.borrow_mut().clear();
-        self.slow.take();
+        self.background.take();
         self.ready.borrow_mut().clear();
         let partitions = std::mem::take(&mut *self.partitions.borrow_mut());
-        for partition in partitions.into_values().filter_map(|one| one.upgrade()) {
+        for partition in partitions.into_values().filter_map(|weak| weak.upgrade()) {
             partition.stream_lost(self.follower, self);
         }
     }
@@ -267,26 +267,26 @@ impl FollowerStream {
     ) -> Result<(), StreamEnded> {
         let mut records = BytesMut::new();
         let (mut chunks, mut sent) = (Vec::new(), Vec::new());
-        let mut held_since = None;
+        let mut lingering_since = None;
         let mut priority = StreamClass::Live;
         loop {
             let changed = self.messages.changed().notified();
             if !self.messages.is_empty() && !self.has_more_than_watermarks() {
-                let since = *held_since.get_or_insert_with(millrace_runtime::now);
-                let rest = WATERMARK_HOLD.saturating_sub(millrace_runtime::elapsed(since));
-                if !rest.is_zero() {
+                let since = *lingering_since.get_or_insert_with(millrace_runtime::now);
+                let remaining = WATERMARK_LINGER.saturating_sub(millrace_runtime::elapsed(since));
+                if !remaining.is_zero() {
                     or(changed, async {
-                        sleep(rest).await;
+                        sleep(remaining).await;
                     })
                     .await;
                     continue;
                 }
             }
-            held_since = None;
+            lingering_since = None;
             if self.is_urgent.replace(false) {
                 self.tiers.drain(&mut records, &mut chunks);
             }
-            self.put_messages(&mut records, &mut chunks);
+            self.encode_messages(&mut records, &mut chunks);
             let mut len = 0;
             while len < RUN_LEN
                 && let Some(read) = self.next_read()
@@ -326,12 +326,12 @@ impl FollowerStream {
 
     /// Runs the background reader, which serves reads that cannot complete immediately. Never
     /// returns.
-    pub(super) async fn read_slowly(self: &Rc<Self>, context: &ReplicaContext) {
+    pub(super) async fn run_background_reader(self: &Rc<Self>, context: &ReplicaContext) {
         let mut queue = ReadQueue::Throttled;
         let mut pending: Vec<PendingRead<'_>> = Vec::new();
         loop {
             let changed = self.messages.changed().notified();
-            let wait = match self.next_slow(context, &mut queue, &pending) {
+            let wait = match self.next_background_step(context, &mut queue, &pending) {
                 Next::Read(job) => {
                     pending.push(PendingRead {
                         queue,
@@ -374,11 +374,11 @@ impl FollowerStream {
         context.throttle.take(len, now);
         context
             .throttle
-            .take_throttled(len, now, || self.throttled(context, &read.job));
+            .charge_throttled(len, now, || self.throttled(context, &read.job));
     }
 
     /// Selects the next step of the background reader, and advances `queue` to the one it serves.
-    fn next_slow(
+    fn next_background_step(
         &self,
         context: &ReplicaContext,
         queue: &mut ReadQueue,
@@ -389,7 +389,7 @@ impl FollowerStream {
         if ready + pending.iter().map(|it| it.reserved).sum::<usize>() >= READ_WINDOW {
             return Next::Wait(None);
         }
-        let (mut slow, mut wait) = (self.slow.borrow_mut(), None);
+        let (mut slow, mut wait) = (self.background.borrow_mut(), None);
         for _ in 0..ReadQueue::COUNT {
             *queue = queue.next();
             let jobs = &mut slow[*queue as usize];
@@ -420,11 +420,11 @@ impl FollowerStream {
             Permission::CollectStatistics => return Next::CollectStatistics,
         };
         let at = jobs.iter().position(|next| {
-            let held = context
+            let delay = context
                 .throttle
                 .holds(now, || self.throttled(context, next));
-            wait = wait.into_iter().chain(held).min();
-            held.is_none()
+            wait = wait.into_iter().chain(delay).min();
+            delay.is_none()
         });
         match at.and_then(|at| jobs.remove(at)) {
             Some(job) => Next::Read(job),
@@ -450,7 +450,7 @@ impl FollowerStream {
     async fn read_one(self: &Rc<Self>, job: Job) -> Option<Read> {
         loop {
             let changed = job.partition.log().changed();
-            if !self.is_wanted(&job) {
+            if !self.is_current(&job) {
                 return None;
             }
             let reading = named(Work::CatchUp, Box::pin(read(&job)));
@@ -471,7 +471,7 @@ impl FollowerStream {
         }
     }
 
-    fn put_messages(self: &Rc<Self>, records: &mut BytesMut, chunks: &mut Vec<Bytes>) {
+    fn encode_messages(self: &Rc<Self>, records: &mut BytesMut, chunks: &mut Vec<Bytes>) {
         for _ in 0..MESSAGES_PER_WRITE {
             let Some((log, (session, body))) = self.messages.take() else {
                 return;
@@ -499,7 +499,7 @@ impl FollowerStream {
         session: SessionId,
     ) -> Option<(LeaderBody, Option<Bytes>)> {
         let partition = self.partitions.borrow().get(&log).and_then(Weak::upgrade);
-        match partition.filter(|it| it.serves(self.follower, self, session)) {
+        match partition.filter(|it| it.is_serving(self.follower, self, session)) {
             Some(partition) if partition.tier().has_remote_tier() => {
                 self.restart_tiered(partition, session);
                 None
@@ -514,18 +514,18 @@ impl FollowerStream {
         let ready = self.ready.borrow_mut().pop_front()?;
         // Let the background reader start the next read.
         self.messages.changed().notify();
-        self.is_wanted(&ready.job).then_some(ready)
+        self.is_current(&ready.job).then_some(ready)
     }
 
     /// Returns a live read that completes immediately.
     fn next_read(self: &Rc<Self>) -> Option<Read> {
         loop {
             let job = self.live.borrow_mut().pop_front()?;
-            if !self.is_wanted(&job) {
+            if !self.is_current(&job) {
                 continue;
             }
             let at_once = match job.partition.log().is_in_tail(job.from) {
-                true => immediately(read(&job)),
+                true => now_or_never(read(&job)),
                 false => None,
             };
             match at_once {
@@ -563,8 +563,8 @@ impl FollowerStream {
         (job.partition, sent)
     }
 
-    fn is_wanted(self: &Rc<Self>, job: &Job) -> bool {
-        job.partition.serves(self.follower, self, job.session)
+    fn is_current(self: &Rc<Self>, job: &Job) -> bool {
+        job.partition.is_serving(self.follower, self, job.session)
     }
 
     fn fail(&self, job: &Job, error: &ReadError) {
@@ -577,14 +577,14 @@ impl FollowerStream {
                 code: error.code(),
             }));
         if matches!(error, ReadError::Damaged { .. }) {
-            job.partition.lacks_damaged(self.follower);
+            job.partition.record_missing_copy(self.follower);
         }
     }
 }
 
 fn read(job: &Job) -> impl Future<Output = Result<Vec<Run>, ReadError>> + use<> {
-    let (partition, from, below) = (Rc::clone(&job.partition), job.from, job.watermark.end);
-    async move { partition.log().read_for_replica(from, RUN_LEN, below).await }
+    let (partition, from, end) = (Rc::clone(&job.partition), job.from, job.watermark.end);
+    async move { partition.log().read_for_replica(from, RUN_LEN, end).await }
 }
 
 /// Returns the part of [`READ_WINDOW`] that a job's read may need: a run, or its first frame.

@@ -45,7 +45,7 @@ pub trait FindPartition: Clone + 'static {
 }
 
 /// Serves the stream of a follower's shard until it ends. `from` is the authenticated broker, and
-/// `rest` holds the bytes received after `open`.
+/// `buffered` holds the bytes received after `open`.
 pub async fn serve_replica_stream(
     context: Rc<ReplicaContext>,
     partitions: impl FindPartition,
@@ -53,7 +53,7 @@ pub async fn serve_replica_stream(
     open: ReplicaOpen,
     mut incoming: impl Incoming,
     mut outgoing: impl Outgoing,
-    rest: ChunkQueue,
+    buffered: ChunkQueue,
 ) {
     let opening = match check(&context, from, &open) {
         Ok(()) => opened(&context),
@@ -81,14 +81,14 @@ pub async fn serve_replica_stream(
         for first in &open.partitions {
             reader.handle_message(first_record(first)).await;
         }
-        reader.read(&mut incoming, rest).await
+        reader.read(&mut incoming, buffered).await
     };
     let writing = async {
         outgoing.write(&mut [opening]).await?;
         stream.write(&mut outgoing).await
     };
     let slow = async {
-        stream.read_slowly(&context).await;
+        stream.run_background_reader(&context).await;
         Ok(())
     };
     // The first future to finish cancels the others.
@@ -134,9 +134,9 @@ impl<P: FindPartition> Reader<P> {
     async fn read(
         self: &Rc<Self>,
         incoming: &mut impl Incoming,
-        rest: ChunkQueue,
+        buffered: ChunkQueue,
     ) -> Result<(), StreamEnded> {
-        let mut records = RecordReader::new(rest);
+        let mut records = RecordReader::new(buffered);
         let mut time_slice = TimeSlice::default();
         loop {
             // This precedes the follower's progress, after which it would no longer appear to lag.
@@ -208,7 +208,7 @@ impl<P: FindPartition> Reader<P> {
             return;
         }
         if matches!(record.body, FollowerBody::Subscribe(_)) {
-            self.stream.concerns(partition);
+            self.stream.register(partition);
         }
         let message = follower_message(self.broker_epoch, record);
         partition.handle_follower_message(self.from, &self.stream, message);

@@ -11,7 +11,7 @@ use millrace_wire::{LeaderBody, MAX_RUN_LEN};
 use crate::partition::Partition;
 
 /// Maximum size of a snapshot that is validated on the shard instead of another thread.
-const ON_SHARD_BYTES: usize = 64 << 10;
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// The state from which a follower restarts its log.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub(super) fn restart_message(partition: &Partition) -> (LeaderBody, Option<Byte
 pub(super) async fn check(body: LeaderBody, chunks: Vec<Bytes>) -> Result<Snapshot, DecodeError> {
     let bytes = Bytes::from(chunks.concat());
     drop(chunks);
-    let is_small = bytes.len() <= ON_SHARD_BYTES;
+    let is_small = bytes.len() <= MAX_INLINE_BYTES;
     let check = move || match body {
         LeaderBody::Snapshot { offset, .. } => {
             ProducerSnapshot::check(offset, bytes).map(Snapshot::Deleted)

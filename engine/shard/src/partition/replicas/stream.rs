@@ -15,7 +15,7 @@ const READ_LEN: usize = 256 << 10;
 const RECORDS_LEN: usize = 4096;
 
 /// Timeout for the next chunk of a partly received message. A 1 MiB run still passes at 35 KB/s.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The two streams between a follower shard and a leader shard. They use the same protocol, and the
 /// follower chooses one for each session.
@@ -103,7 +103,7 @@ impl Outgoing for SendStream {
 }
 
 /// Receives the next chunk of a partly received message, with a timeout.
-pub(crate) async fn chunk_soon(incoming: &mut impl Incoming) -> Result<Bytes, StreamEnded> {
+pub(crate) async fn chunk_with_timeout(incoming: &mut impl Incoming) -> Result<Bytes, StreamEnded> {
     unless_stalled(incoming.chunk()).await
 }
 
@@ -116,7 +116,7 @@ pub(super) async fn unless_stalled<T>(
         return outcome;
     }
     let stalled = async {
-        sleep(STALL).await;
+        sleep(STALL_TIMEOUT).await;
         Err(StreamEnded)
     };
     or(read, stalled).await

@@ -135,7 +135,7 @@ impl Throttle {
     }
 
     /// Charges `bytes` to the limits that `throttled` returns.
-    pub(super) fn take_throttled(
+    pub(super) fn charge_throttled(
         &self,
         bytes: usize,
         now: Instant,
@@ -213,10 +213,10 @@ impl Throttle {
 /// zero is treated as one.
 fn next_after(next: Option<Instant>, bytes: usize, rate: u64, now: Instant) -> Instant {
     let earliest = now.checked_sub(SAVED).unwrap_or(now);
-    let begins = next.map_or(earliest, |next| next.max(earliest));
+    let start = next.map_or(earliest, |next| next.max(earliest));
     let nanos = (bytes as u128) * 1_000_000_000 / u128::from(rate.max(1));
-    let takes = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-    begins.checked_add(takes).unwrap_or(begins)
+    let duration = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+    start.checked_add(duration).unwrap_or(start)
 }
 
 #[cfg(test)]
@@ -293,20 +293,20 @@ mod tests {
     }
 
     /// Returns the bytes that a continuously fetching replica gets in ten seconds.
-    fn taken(throttle: &Throttle, throttled: Throttled) -> usize {
+    fn fetched_bytes(throttle: &Throttle, throttled: Throttled) -> usize {
         let start = Instant::now();
-        let (mut now, mut taken) = (start, 0);
+        let (mut now, mut total) = (start, 0);
         while now - start < Duration::from_secs(10) {
             match throttle.holds(now, || throttled) {
                 Some(wait) => now += wait,
                 None => {
-                    throttle.take_throttled(1000, now, || throttled);
-                    taken += 1000;
+                    throttle.charge_throttled(1000, now, || throttled);
+                    total += 1000;
                     now += Duration::from_millis(1);
                 }
             }
         }
-        taken
+        total
     }
 
     #[test]
@@ -316,19 +316,19 @@ mod tests {
             by_leader: true,
             by_follower: Some(follower),
         };
-        let none = Throttled {
+        let unthrottled = Throttled {
             by_leader: false,
             by_follower: None,
         };
         let throttle = Throttle::new(None, None);
-        assert_eq!(taken(&throttle, all), 10_000_000, "no rate is set");
+        assert_eq!(fetched_bytes(&throttle, all), 10_000_000, "no rate is set");
         throttle.allow(ReplicationRates {
             leader: Some(20_000),
             followers: BTreeMap::from([(follower, 10_000)]),
         });
-        let at = |throttled| taken(&throttle, throttled) / 1000;
+        let at = |throttled| fetched_bytes(&throttle, throttled) / 1000;
         assert!((100..110).contains(&at(all)), "the slower side decides");
-        assert_eq!(at(none), 10_000);
+        assert_eq!(at(unthrottled), 10_000);
         throttle.allow(ReplicationRates {
             leader: Some(20_000),
             ..ReplicationRates::default()

@@ -48,11 +48,17 @@ impl TierMessages {
 impl FollowerStream {
     /// Queues the tier state for a follower whose log has been verified in `session`. The byte after
     /// the state is 1 if the follower must not evict.
-    pub(crate) fn send_tier(&self, log: LogId, session: SessionId, tier: TierState, is_held: bool) {
+    pub(crate) fn send_tier(
+        &self,
+        log: LogId,
+        session: SessionId,
+        tier: TierState,
+        suspends_evictions: bool,
+    ) {
         let run: Bytes = tier
             .encode()
             .into_iter()
-            .chain([u8::from(is_held)])
+            .chain([u8::from(suspends_evictions)])
             .collect();
         let len = run.len() as u32;
         self.queue(log, session, (LeaderBody::Tier { len }, Some(run)));
@@ -82,7 +88,7 @@ impl FollowerStream {
                 (LeaderBody::refused(ErrorCode::KafkaStorageError), None)
             });
             let session = stream.tiers.restarts.borrow_mut().remove(&log);
-            let is_current = |it: &SessionId| partition.serves(stream.follower, &stream, *it);
+            let is_current = |it: &SessionId| partition.is_serving(stream.follower, &stream, *it);
             if let Some(session) = session.filter(is_current) {
                 stream.queue(log, session, message);
             }
@@ -95,7 +101,7 @@ impl FollowerStream {
             .queued
             .borrow_mut()
             .insert(log, (session, message));
-        self.write_soon();
+        self.request_flush();
     }
 }
 

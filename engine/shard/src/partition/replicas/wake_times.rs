@@ -37,8 +37,8 @@ impl WakeTimes {
         let mut set = self.set.borrow_mut();
         let times = set.get_or_insert_with(|| {
             let times = Rc::<Times>::default();
-            let ringing = ring(Rc::clone(&times), now);
-            spawn(Class::Foreground, named(Work::Foreground, ringing)).detach();
+            let timer_task = run_timers(Rc::clone(&times), now);
+            spawn(Class::Foreground, named(Work::Foreground, timer_task)).detach();
             times
         });
         let mut due = times.due.borrow_mut();
@@ -51,7 +51,7 @@ impl WakeTimes {
 }
 
 /// Ticks partitions as their deadlines arrive. Never returns.
-async fn ring(times: Rc<Times>, now: impl Fn() -> Timestamp) {
+async fn run_timers(times: Rc<Times>, now: impl Fn() -> Timestamp) {
     loop {
         let earlier_deadline = times.earlier_deadline.notified();
         let first = {

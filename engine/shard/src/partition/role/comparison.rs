@@ -10,8 +10,8 @@ use crate::partition::Partition;
 
 impl Partition {
     /// Sets whether the next assignment may make this replica lead.
-    pub(crate) fn await_comparison(&self, awaits: bool) {
-        self.role.awaits_comparison.set(awaits);
+    pub(crate) fn await_comparison(&self, should_wait: bool) {
+        self.role.awaits_comparison.set(should_wait);
     }
 
     /// Returns whether the replica has neither compared its log nor rejoined the ISR since the start.
@@ -26,7 +26,7 @@ impl Partition {
 
     /// Returns whether the log is read-only until a repair or a restart.
     pub(crate) fn is_faulty(&self) -> bool {
-        !matches!(self.log.latched(), None | Some(Latch::Full))
+        !matches!(self.log.latch_reason(), None | Some(Latch::Full))
     }
 
     /// Returns whether the replica would lead in `epoch` if its log had been compared.
@@ -34,8 +34,8 @@ impl Partition {
         let is_recovering = self.defers_markers(epoch) && !self.role.failed.get();
         (self.is_about_to_lead() || is_recovering)
             && self.leader_epoch() == epoch
-            && !self.role.is_cutting.get()
-            && self.ends().all_accepted_counts()
+            && !self.role.is_truncating.get()
+            && self.ends().is_fully_durable()
     }
 
     /// Returns the position and the epochs of the durable records.

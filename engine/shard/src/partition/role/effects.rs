@@ -12,7 +12,7 @@ impl Partition {
     pub(super) fn execute(&self, effect: Effect) {
         let role = &self.role;
         match effect {
-            // Already handled by `follow_role`.
+            // Already handled by `refresh_role`.
             Effect::HighWatermark(_) | Effect::Class(_) => {}
             Effect::FailWaiting => {
                 let code = ErrorCode::NotEnoughReplicasAfterAppend;
@@ -25,7 +25,7 @@ impl Partition {
                 role.followers.borrow_mut().clear();
                 self.report_ends();
             }
-            Effect::Propose(proposal) => self.context.propose(&self.me, self.id, proposal),
+            Effect::Propose(proposal) => self.context.propose(&self.weak_self, self.id, proposal),
             Effect::Send {
                 to,
                 session,
@@ -46,7 +46,7 @@ impl Partition {
             } => {
                 if let Some((current, stream)) = role.followers.borrow().get(&to)
                     && *current == session
-                    && let Some(partition) = self.me.upgrade()
+                    && let Some(partition) = self.weak_self.upgrade()
                 {
                     stream.send_frames(Job {
                         partition,
@@ -62,21 +62,27 @@ impl Partition {
                     partition = self.name(),
                     "the leader's log has failed or is corrupt; this broker resigns as leader until it restarts"
                 );
-                self.context.resign(&self.me, self.id, role.epoch.get());
+                self.context
+                    .resign(&self.weak_self, self.id, role.epoch.get());
             }
             Effect::Pull { to, message } => {
                 if matches!(message, FollowerMessage::Subscribe { .. }) {
-                    role.stream.set(role.wanted_stream());
+                    role.stream.set(role.stream_class());
                 }
-                self.context
-                    .pull(&self.me, self.id, to, role.stream.get(), message);
+                self.context.send_to_leader(
+                    &self.weak_self,
+                    self.id,
+                    to,
+                    role.stream.get(),
+                    message,
+                );
             }
             Effect::Append => self.append_incoming(),
             Effect::Truncate(to) => self.cut(Cut::Truncate(to)),
             Effect::Reset(to) => self.cut(Cut::Reset(to)),
             Effect::SetLogStart(to) => {
-                self.bound_cleanup();
-                self.move_start(to);
+                self.set_cleanup_limits();
+                self.advance_start(to);
             }
         }
     }

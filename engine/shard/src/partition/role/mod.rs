@@ -45,10 +45,10 @@ pub(super) struct RoleState {
     /// Whether the state machine has been notified that the log accepts no more writes.
     failed: Cell<bool>,
     /// Whether a truncation is in progress.
-    is_cutting: Cell<bool>,
+    is_truncating: Cell<bool>,
     high_watermark: Cell<Offset>,
     /// The epoch in which this broker leads.
-    leads: Cell<Option<LeaderEpoch>>,
+    leading_epoch: Cell<Option<LeaderEpoch>>,
     /// Whether the log writes in bulk, because this follower is catching up.
     in_bulk: Cell<bool>,
     /// As a follower: the stream of the latest session.
@@ -58,11 +58,11 @@ pub(super) struct RoleState {
     /// The latest leader epoch in which the metadata has marked the partition as recovering.
     unclean_epoch: Cell<Option<LeaderEpoch>>,
     /// Whether this is the only replica.
-    alone: Cell<bool>,
+    is_only_replica: Cell<bool>,
     /// Whether the metadata lists this replica as in sync.
     in_sync: Cell<bool>,
     /// The in-sync and eligible replicas in the metadata, which have all committed records.
-    complete: RefCell<Vec<BrokerId>>,
+    complete_replicas: RefCell<Vec<BrokerId>>,
     /// Whether the metadata names this broker as the leader.
     named: Cell<bool>,
     /// See [`Replica::await_comparison`].
@@ -70,7 +70,7 @@ pub(super) struct RoleState {
     /// The leader epoch whose recovery appends its markers only after that comparison.
     deferred_markers: Cell<Option<LeaderEpoch>>,
     /// The offset of a postponed reset that would remove committed records which the leader lacks.
-    doubted_reset: Cell<Option<Offset>>,
+    postponed_reset: Cell<Option<Offset>>,
     /// How often the pending truncation has been postponed.
     postponements: Cell<u32>,
     /// Whether a leader has verified this log since it was opened.
@@ -94,20 +94,20 @@ impl RoleState {
             busy: Cell::new(false),
             reported_ends: Cell::default(),
             failed: Cell::new(false),
-            is_cutting: Cell::new(false),
+            is_truncating: Cell::new(false),
             high_watermark: Cell::new(high_watermark),
-            leads: Cell::new(None),
+            leading_epoch: Cell::new(None),
             in_bulk: Cell::new(false),
             stream: Cell::new(StreamClass::Live),
             epoch: Cell::default(),
             unclean_epoch: Cell::new(None),
-            alone: Cell::new(true),
+            is_only_replica: Cell::new(true),
             in_sync: Cell::new(false),
-            complete: RefCell::default(),
+            complete_replicas: RefCell::default(),
             named: Cell::new(false),
             awaits_comparison: Cell::new(false),
             deferred_markers: Cell::new(None),
-            doubted_reset: Cell::new(None),
+            postponed_reset: Cell::new(None),
             postponements: Cell::new(0),
             has_followed: Cell::new(false),
             incoming: RefCell::default(),
@@ -123,16 +123,16 @@ impl RoleState {
     }
 
     /// Returns whether the metadata names this broker as the leader.
-    pub(super) fn is_named(&self) -> bool {
+    pub(super) fn is_assigned_leader(&self) -> bool {
         self.named.get()
     }
 
     pub(super) fn is_truncating(&self) -> bool {
-        self.is_cutting.get()
+        self.is_truncating.get()
     }
 
     /// Returns the stream on which this replica belongs as a follower.
-    fn wanted_stream(&self) -> StreamClass {
+    fn stream_class(&self) -> StreamClass {
         match self.in_sync.get() || is_planted(Planted::CatchUpOnLiveStream) {
             true => StreamClass::Live,
             false => StreamClass::CatchUp,
@@ -143,7 +143,7 @@ impl RoleState {
 impl Partition {
     /// Applies the metadata of the partition and its brokers. `broker_epoch` is this broker's
     /// current epoch and must be the same in every call.
-    pub fn assigned(
+    pub fn apply_assignment(
         &self,
         state: &cluster::Partition,
         broker_statuses: BTreeMap<BrokerId, BrokerStatus>,
@@ -151,16 +151,16 @@ impl Partition {
     ) {
         let assignment = image::assignment(state);
         self.context.broker_epoch.set(broker_epoch);
-        let alone = assignment.replicas.len() == 1;
-        self.role.alone.set(alone);
+        let is_only_replica = assignment.replicas.len() == 1;
+        self.role.is_only_replica.set(is_only_replica);
         let min_in_sync = self.log.settings().min_insync_replicas as usize;
         self.repair
             .assign(self.context.broker, &assignment, state, min_in_sync);
         self.role
-            .complete
+            .complete_replicas
             .replace([&state.in_sync[..], &state.eligible].concat());
-        let named = assignment.leader == Some(self.context.broker);
-        self.role.named.set(named);
+        let is_assigned_leader = assignment.leader == Some(self.context.broker);
+        self.role.named.set(is_assigned_leader);
         if self.role.replica.borrow().is_none() {
             let ends = self.ends();
             let view = LogView::new(ends, self.log.leader_epochs());
@@ -184,7 +184,7 @@ impl Partition {
         }
         let in_sync = assignment.in_sync.contains(&self.context.broker);
         let was_in_sync = self.role.in_sync.replace(in_sync);
-        if !alone {
+        if !is_only_replica {
             self.repair
                 .handover
                 .borrow_mut()
@@ -194,7 +194,7 @@ impl Partition {
         self.handle_input(Input::Assigned(assignment));
         self.configure_log();
         if was_in_sync != in_sync {
-            if self.role.stream.get() != self.role.wanted_stream() {
+            if self.role.stream.get() != self.role.stream_class() {
                 self.handle_input(Input::Follower(FollowerInput::Resubscribe));
             }
             // Wake the consumers that read from this follower.
@@ -206,7 +206,7 @@ impl Partition {
 
     /// Applies changed broker states.
     pub fn set_broker_statuses(&self, broker_statuses: &BTreeMap<BrokerId, BrokerStatus>) {
-        if !self.is_alone() {
+        if !self.is_only_replica() {
             self.repair
                 .handover
                 .borrow_mut()
@@ -224,11 +224,11 @@ impl Partition {
     }
 
     /// Restarts the state machine if it had failed.
-    pub(super) fn repaired(&self) {
+    pub(super) fn restart_after_repair(&self) {
         // A leader cannot resume an epoch in which it has written, so it waits for the next one.
         let has_led =
             self.role.named.get() && self.log.leader_epochs().latest() == Some(self.leader_epoch());
-        if (!has_led || self.is_alone()) && self.role.failed.replace(false) {
+        if (!has_led || self.is_only_replica()) && self.role.failed.replace(false) {
             self.repair.handover.borrow_mut().finish();
             let ends = self.ends();
             self.role.reported_ends.set(ends);
@@ -254,10 +254,11 @@ impl Partition {
 
     /// Reports a log failure or changed end offsets to the state machine.
     fn observe(&self) {
-        let failed = matches!(self.log.latched(), Some(Latch::Failed(_))) || self.has_to_leave();
+        let failed =
+            matches!(self.log.latch_reason(), Some(Latch::Failed(_))) || self.must_resign();
         // Report the failure first, because it may have lowered the end offsets. A sole replica
         // does not report it: its data is still readable, and no other replica could lead.
-        if failed && !self.is_alone() && !self.role.failed.replace(true) {
+        if failed && !self.is_only_replica() && !self.role.failed.replace(true) {
             self.input(Input::LogFailed);
         }
         let ends = self.ends();
@@ -286,7 +287,7 @@ impl Partition {
             if let Some(replica) = role.replica.borrow_mut().as_mut() {
                 replica.handle(now, input, &mut effects);
             }
-            self.follow_role();
+            self.refresh_role();
             for effect in effects.drain(..) {
                 self.execute(effect);
             }
@@ -304,24 +305,24 @@ impl Partition {
 
     /// Returns the state machine's time. A sole replica needs no clock.
     fn now(&self) -> Timestamp {
-        match self.is_alone() {
+        match self.is_only_replica() {
             true => Timestamp::NONE,
             false => self.context.now(),
         }
     }
 
     /// Updates the cached role and high watermark from the state machine.
-    fn follow_role(&self) {
+    fn refresh_role(&self) {
         let role = &self.role;
-        let (leads, in_bulk, high_watermark) = {
+        let (leadership, in_bulk, high_watermark) = {
             let replica = role.replica.borrow();
             let Some(replica) = replica.as_ref() else {
                 return;
             };
-            let (leads, in_bulk) = match replica.role() {
+            let (leadership, in_bulk) = match replica.role() {
                 Role::Leader(leader) => {
-                    let leads = leader.admit(Acks::Leader) != Admission::NotLeader;
-                    (leads.then_some(leader.epoch()), false)
+                    let leadership = leader.admit(Acks::Leader) != Admission::NotLeader;
+                    (leadership.then_some(leader.epoch()), false)
                 }
                 Role::Follower(follower) => {
                     role.has_followed.update(|it| it || follower.is_pulling());
@@ -335,22 +336,22 @@ impl Partition {
                 }
                 Role::Idle(_) => (None, false),
             };
-            (leads, in_bulk, replica.high_watermark())
+            (leadership, in_bulk, replica.high_watermark())
         };
         if role.in_bulk.replace(in_bulk) != in_bulk {
-            self.log.write_in_bulk(in_bulk);
+            self.log.set_bulk_writes(in_bulk);
         }
         let moved = role.high_watermark.replace(high_watermark) != high_watermark;
-        let turned = role.leads.replace(leads) != leads;
-        if let Some(epoch) = leads.filter(|_| turned)
+        let has_role_changed = role.leading_epoch.replace(leadership) != leadership;
+        if let Some(epoch) = leadership.filter(|_| has_role_changed)
             && let Err(error) = self.log.begin_epoch(epoch)
         {
             millrace_log::error!(partition = self.name(), %error, "this broker cannot lead");
-            role.leads.set(None);
+            role.leading_epoch.set(None);
             role.inputs.borrow_mut().push_back(Input::LogFailed);
         }
         // A sole replica's high watermark follows the log, which sends its own notifications.
-        if turned || moved && !self.is_alone() {
+        if has_role_changed || moved && !self.is_only_replica() {
             self.configure_log();
             self.log.notify();
         }
@@ -359,32 +360,33 @@ impl Partition {
     /// Configures the log for the current role: whether followers stream it, and what it may
     /// remove.
     fn configure_log(&self) {
-        self.log.stream_writes(self.is_leader() && !self.is_alone());
-        self.bound_cleanup();
+        self.log
+            .stream_writes(self.is_leader() && !self.is_only_replica());
+        self.set_cleanup_limits();
     }
 
     /// Sets the limits for retention and compaction, which must not touch uncommitted records. On a
     /// sole replica, all records are committed. A follower deletes only what its leader has
     /// deleted, so that consumers find the same records on both, but it compacts independently.
-    pub(crate) fn bound_cleanup(&self) {
+    pub(crate) fn set_cleanup_limits(&self) {
         let high_watermark = self.role.high_watermark.get();
         let replica = self.role.replica.borrow();
         // A log can be opened before the broker has registered. Its replicas are unknown until then.
-        let is_alone = replica.is_some() && self.is_alone();
-        self.log.compact_below(match is_alone {
+        let is_only_replica = replica.is_some() && self.is_only_replica();
+        self.log.compact_below(match is_only_replica {
             true => Offset(u64::MAX),
             false => high_watermark,
         });
         let leader = replica.as_ref().and_then(Replica::as_leader);
         let slowest = leader.and_then(Leader::slowest_end);
-        let cursor = self.cursor_kept_from(high_watermark);
+        let cursor = self.cursor_retention_start(high_watermark);
         self.log.evict_below(high_watermark.min(cursor));
         self.log
-            .keep_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));
+            .retain_tombstones_from(slowest.map_or(cursor, |end| end.min(cursor)));
         self.log
-            .keep_from(match replica.as_ref().map(Replica::role) {
-                _ if is_alone => cursor,
-                Some(Role::Follower(follower)) => follower.keeps_from().min(high_watermark),
+            .retain_from(match replica.as_ref().map(Replica::role) {
+                _ if is_only_replica => cursor,
+                Some(Role::Follower(follower)) => follower.retain_from().min(high_watermark),
                 _ => high_watermark.min(cursor),
             });
     }
@@ -402,7 +404,7 @@ impl Partition {
         let at = at.max(Timestamp(self.context.now().0 + 1));
         if set.is_none_or(|set| at < set) {
             self.role.tick_at.set(Some(at));
-            self.context.wake_at(at, &self.me);
+            self.context.wake_at(at, &self.weak_self);
         }
     }
 

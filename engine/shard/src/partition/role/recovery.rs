@@ -44,7 +44,7 @@ impl Partition {
                 // A disk that was older than the store may have acknowledged these records.
                 self.set_aside(self.log.tier().end, true).await?;
             }
-            if !self.continues(bucket) {
+            if !self.is_contiguous_with(bucket) {
                 self.set_aside_unstored(bucket.tier.end).await?;
             }
             self.adopt(epoch, bucket).await
@@ -67,14 +67,14 @@ impl Partition {
             self.role.replica.borrow().as_ref().map(Replica::role),
             Some(Role::Idle(_))
         );
-        if !is_idle || self.leader_epoch() != epoch || self.role.is_cutting.replace(true) {
+        if !is_idle || self.leader_epoch() != epoch || self.role.is_truncating.replace(true) {
             return Err("the replica is changing its role".into());
         }
         self.input(Input::Suspend);
         let result = change.await;
         let ends = self.ends();
         self.role.reported_ends.set(ends);
-        self.role.is_cutting.set(false);
+        self.role.is_truncating.set(false);
         self.handle_input(Input::Resume(LogView::new(ends, self.log.leader_epochs())));
         self.write();
         self.repair_if_damaged();
@@ -91,7 +91,7 @@ impl Partition {
         self.role.deferred_markers.set(None);
         // A pending write that fails would shorten the log after the comparison.
         self.log.flush().await?;
-        if !self.continues(bucket) {
+        if !self.is_contiguous_with(bucket) {
             let local_end = self.log.accepted_end();
             let open = bucket.aborted.clone();
             let start = TieredStart {
@@ -113,7 +113,7 @@ impl Partition {
     }
 
     /// Returns whether the log has the bucket's last record, or has already deleted it.
-    fn continues(&self, bucket: &BucketEnd) -> bool {
+    fn is_contiguous_with(&self, bucket: &BucketEnd) -> bool {
         let end = bucket.tier.end;
         let last_epoch = |mut epochs: LeaderEpochs| {
             epochs.truncate_end(end);

@@ -30,11 +30,11 @@ impl Partition {
         {
             let mut followers = self.role.followers.borrow_mut();
             match followers.get(&from) {
-                Some((known, _)) if *known >= session => return,
+                Some((current, _)) if *current >= session => return,
                 _ => followers.insert(from, (session, Rc::clone(stream))),
             };
         }
-        let compacted_end = match self.role.complete.borrow().contains(&from) {
+        let compacted_end = match self.role.complete_replicas.borrow().contains(&from) {
             true => Offset::ZERO,
             false => self.log.compacted_end(),
         };
@@ -44,11 +44,11 @@ impl Partition {
         }
         self.handle_input(Input::FromFollower { from, message });
         self.tier().send_state(from, session, stream);
-        self.bound_cleanup();
+        self.set_cleanup_limits();
     }
 
     /// Ends all replication sessions of a closed partition, as leader and as follower.
-    pub(in crate::partition) fn leave(&self) {
+    pub(in crate::partition) fn end_sessions(&self) {
         self.watchers.notify_all(self.id);
         self.role.followers.borrow_mut().clear();
         if let Some(replica) = self.role.replica.borrow().as_ref() {
@@ -57,20 +57,27 @@ impl Partition {
     }
 
     /// Returns whether this stream should still send frames for this session of a follower.
-    pub fn serves(&self, from: BrokerId, stream: &Rc<FollowerStream>, session: SessionId) -> bool {
+    pub fn is_serving(
+        &self,
+        from: BrokerId,
+        stream: &Rc<FollowerStream>,
+        session: SessionId,
+    ) -> bool {
         let followers = self.role.followers.borrow();
         self.is_leader()
             && self.ended.raised().is_none()
             && followers
                 .get(&from)
-                .is_some_and(|(current, serves)| *current == session && Rc::ptr_eq(serves, stream))
+                .is_some_and(|(current, current_stream)| {
+                    *current == session && Rc::ptr_eq(current_stream, stream)
+                })
     }
 
     /// Handles the end of a follower's stream.
     pub(crate) fn stream_lost(&self, from: BrokerId, stream: &Rc<FollowerStream>) {
         let lost = {
             let mut followers = self.role.followers.borrow_mut();
-            let is_this = |(_, serves): &(SessionId, _)| Rc::ptr_eq(serves, stream);
+            let is_this = |(_, current_stream): &(SessionId, _)| Rc::ptr_eq(current_stream, stream);
             let lost = followers.get(&from).filter(|served| is_this(served));
             let lost = lost.map(|(session, _)| *session);
             if lost.is_some() {

@@ -17,7 +17,7 @@ const BEGINNING: Duration = Duration::from_millis(500);
 impl Partition {
     /// Returns whether this broker is the leader.
     pub fn is_leader(&self) -> bool {
-        self.leads_in().is_some()
+        self.leading_epoch().is_some()
     }
 
     /// Returns whether the metadata names this broker as the leader, but the leadership has not
@@ -46,7 +46,7 @@ impl Partition {
     }
 
     /// Returns an error unless this broker is the leader.
-    pub fn check_leads(&self) -> Result<(), Rejection> {
+    pub fn check_leader(&self) -> Result<(), Rejection> {
         match self.is_leader() {
             true => Ok(()),
             false => {
@@ -67,8 +67,8 @@ impl Partition {
     }
 
     /// Returns the leader epoch if this broker is the leader.
-    pub fn leads_in(&self) -> Option<LeaderEpoch> {
-        self.role.leads.get()
+    pub fn leading_epoch(&self) -> Option<LeaderEpoch> {
+        self.role.leading_epoch.get()
     }
 
     /// Returns the latest leader epoch in the metadata, regardless of which broker leads.
@@ -77,8 +77,8 @@ impl Partition {
     }
 
     /// Returns whether this is the only replica.
-    pub fn is_alone(&self) -> bool {
-        self.role.alone.get()
+    pub fn is_only_replica(&self) -> bool {
+        self.role.is_only_replica.get()
     }
 
     /// Checks whether a frame may be appended.
@@ -127,8 +127,8 @@ impl Partition {
 
     /// Returns whether the partition is replicated and this broker is not the leader, so that its
     /// high watermark may lag.
-    pub fn follows(&self) -> bool {
-        !self.is_alone() && !self.is_leader()
+    pub fn is_follower(&self) -> bool {
+        !self.is_only_replica() && !self.is_leader()
     }
 
     /// Returns the in-sync followers and their end offsets, if this broker is the leader.
@@ -146,10 +146,10 @@ impl Partition {
     }
 
     /// Returns the brokers that could have replaced this one, if it considers itself the leader.
-    pub(crate) fn rivals(&self) -> Option<BTreeSet<BrokerId>> {
+    pub(crate) fn possible_successors(&self) -> Option<BTreeSet<BrokerId>> {
         let replica = self.role.replica.borrow();
         let leader = replica.as_ref().and_then(Replica::as_leader)?;
-        Some(leader.rivals())
+        Some(leader.possible_successors())
     }
 
     /// Returns the committed in-sync set, if this broker is the leader.
@@ -190,6 +190,6 @@ impl Partition {
 
     /// Returns whether this broker leads after an unclean election.
     pub(crate) fn is_unclean_leader(&self) -> bool {
-        self.is_leader() && self.role.unclean_epoch.get() == self.leads_in()
+        self.is_leader() && self.role.unclean_epoch.get() == self.leading_epoch()
     }
 }

@@ -39,7 +39,13 @@ impl Tier<'_> {
     /// bucket has, or it lacks records that the bucket does not have.
     pub(super) fn needs_restart(self, follower: BrokerId, position: Position) -> bool {
         let tier = self.partition.log.tier();
-        if self.partition.role.complete.borrow().contains(&follower) {
+        if self
+            .partition
+            .role
+            .complete_replicas
+            .borrow()
+            .contains(&follower)
+        {
             return false;
         }
         match position.end {

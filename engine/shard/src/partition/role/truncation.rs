@@ -29,19 +29,23 @@ pub(super) enum Cut {
 
 impl Partition {
     pub(super) fn cut(&self, cut: Cut) {
-        let Some(partition) = self.me.upgrade() else {
+        let Some(partition) = self.weak_self.upgrade() else {
             return;
         };
-        self.role.is_cutting.set(true);
+        self.role.is_truncating.set(true);
         let snapshot = self.role.snapshot.take();
-        let cutting = async move { partition.cut_until_done(cut, snapshot.as_deref()).await };
-        let cutting = named(Work::WriteLog.on(self.id), cutting);
-        spawn(Class::Foreground, cutting).detach();
+        let task = async move {
+            partition
+                .truncate_until_done(cut, snapshot.as_deref())
+                .await
+        };
+        let task = named(Work::WriteLog.on(self.id), task);
+        spawn(Class::Foreground, task).detach();
     }
 
     /// Sets aside the records that a cut removes and the leader may lack. Returns false if that
     /// depends on a response that the leader has yet to give or to confirm.
-    async fn prepare_cut(&self, cut: Cut) -> Result<bool, ChangeError> {
+    async fn prepare_truncation(&self, cut: Cut) -> Result<bool, ChangeError> {
         let is_unclean = self.role.unclean_epoch.get() > self.log.leader_epochs().latest();
         let settings = self.log.settings();
         let (start, committed) = (self.log.local_start(), self.committed_end());
@@ -58,7 +62,7 @@ impl Partition {
                 match self.leader_has(to.max(start)).await {
                     None => return Ok(false),
                     // Its retention may have passed `to`, which the next subscription shows.
-                    Some(false) if self.role.doubted_reset.replace(Some(to)) != Some(to) => {
+                    Some(false) if self.role.postponed_reset.replace(Some(to)) != Some(to) => {
                         return Ok(false);
                     }
                     Some(false) => self.set_aside(to, true).await?,
@@ -114,7 +118,7 @@ impl Partition {
         cut: Cut,
         snapshot: Option<&Snapshot>,
     ) -> Result<bool, ChangeError> {
-        if !self.prepare_cut(cut).await? {
+        if !self.prepare_truncation(cut).await? {
             return Ok(false);
         }
         if let (Cut::Reset(_), Some(Snapshot::Tiered(start))) = (cut, snapshot) {
@@ -156,8 +160,8 @@ impl Partition {
         from: Offset,
         is_committed: bool,
     ) -> Result<(), ChangeError> {
-        let len = self.log.set_aside_len(from).await?;
-        let kept = match self.directory().state().space() {
+        let len = self.log.backup_len(from).await?;
+        let saved = match self.directory().state().space() {
             // An attempt would fill the disk for the other logs.
             Some(space) if space.usable < len => Err(Latch::Full.into()),
             _ => self
@@ -166,11 +170,11 @@ impl Partition {
                 .await
                 .map_err(ChangeError::from),
         };
-        if let (Err(error), false) = (&kept, is_committed) {
+        if let (Err(error), false) = (&saved, is_committed) {
             millrace_log::warn!(partition = self.name(), %from, %error, "cannot keep a copy of the truncated records");
             return Ok(());
         }
-        match kept? {
+        match saved? {
             Some(file) if is_committed => {
                 millrace_log::error!(
                     partition = self.name(),
@@ -188,7 +192,7 @@ impl Partition {
         Ok(())
     }
 
-    async fn cut_until_done(&self, mut cut: Cut, snapshot: Option<&Snapshot>) {
+    async fn truncate_until_done(&self, mut cut: Cut, snapshot: Option<&Snapshot>) {
         loop {
             let done = self.try_truncate(cut, snapshot).await;
             match (done, cut) {
@@ -202,7 +206,7 @@ impl Partition {
                         );
                     }
                     sleep(TRUNCATION_RETRY_INTERVAL).await;
-                    return self.end_cut(Input::Cut(self.ends()));
+                    return self.finish_truncation(Input::Cut(self.ends()));
                 }
                 // The common records are evicted. A reset to `to` would move the log start offset
                 // above them, so start as a new replica.
@@ -228,8 +232,8 @@ impl Partition {
                         return;
                     }
                     millrace_log::warn!(partition = self.name(), %error, "cannot truncate the log");
-                    if !matches!(self.log.latched(), None | Some(Latch::Full)) {
-                        self.role.is_cutting.set(false);
+                    if !matches!(self.log.latch_reason(), None | Some(Latch::Full)) {
+                        self.role.is_truncating.set(false);
                         self.role.failed.set(true);
                         return self.handle_input(Input::LogFailed);
                     }
@@ -244,12 +248,12 @@ impl Partition {
             Some(Snapshot::Deleted(_)) | None => "truncated the log",
         };
         millrace_log::info!(partition = self.name(), end = %self.log.accepted_end(), "{action}");
-        self.role.doubted_reset.set(None);
+        self.role.postponed_reset.set(None);
         self.role.postponements.set(0);
         // No write is pending after a truncation.
         self.memory.release_all();
         let ends = self.ends();
-        self.end_cut(match snapshot {
+        self.finish_truncation(match snapshot {
             Some(Snapshot::Tiered(_)) => {
                 Input::Restored(LogView::new(ends, self.log.leader_epochs()))
             }
@@ -257,23 +261,23 @@ impl Partition {
         });
     }
 
-    fn end_cut(&self, input: Input) {
+    fn finish_truncation(&self, input: Input) {
         self.role.reported_ends.set(self.ends());
-        self.role.is_cutting.set(false);
+        self.role.is_truncating.set(false);
         self.handle_input(input);
         self.write();
         self.repair_if_damaged();
     }
 
     /// Advances the log start offset in a separate task.
-    pub fn move_start(&self, to: Offset) {
-        let Some(partition) = self.me.upgrade() else {
+    pub fn advance_start(&self, to: Offset) {
+        let Some(partition) = self.weak_self.upgrade() else {
             return;
         };
         let moving = async move {
             while let Err(error) = partition.set_log_start(to).await {
                 millrace_log::warn!(partition = partition.name(), %error, "cannot advance the log start offset");
-                let is_full = partition.log.latched() == Some(Latch::Full);
+                let is_full = partition.log.latch_reason() == Some(Latch::Full);
                 if !is_full || partition.ended.raised().is_some() {
                     break;
                 }

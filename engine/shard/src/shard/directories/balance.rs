@@ -14,7 +14,7 @@ use crate::shard::Shard;
 use crate::shard::pace::offload;
 
 /// The pause between checks while replicas move, in which the probes measure the space again.
-const STEP: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The next step of balancing the directories.
 pub enum DirectoryPlan {
@@ -32,9 +32,9 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let start = millrace_runtime::now();
         let pause = || {
             if is_active {
-                STEP
+                CHECK_INTERVAL
             } else {
-                shard.config().auto_rebalance_window.0.max(STEP)
+                shard.config().auto_rebalance_window.0.max(CHECK_INTERVAL)
             }
         };
         while millrace_runtime::elapsed(start) < pause() {

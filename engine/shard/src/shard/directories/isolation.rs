@@ -8,7 +8,7 @@ use millrace_replication::cluster::DiskFault;
 use millrace_runtime::sleep;
 
 use super::TICK;
-use crate::partition::{Directory, Intake, Partition};
+use crate::partition::{Admission, Directory, Partition};
 use crate::shard::Shard;
 
 /// A disk that makes no progress for this long is stalled.
@@ -25,7 +25,7 @@ pub(super) async fn watch(shard: Rc<Shard>) {
             close(&shard, &directory);
         }
         for directory in &online {
-            limit_intake(&shard, directory);
+            limit_admission(&shard, directory);
         }
         shard.directories.ticked.notify();
         sleep(TICK).await;
@@ -50,9 +50,9 @@ fn measure(shard: &Shard, directory: &Directory) {
     }
 }
 
-fn limit_intake(shard: &Rc<Shard>, directory: &Directory) {
+fn limit_admission(shard: &Rc<Shard>, directory: &Directory) {
     let has_unwritten = |it: &Rc<Partition>| it.log().has_volatile() && !it.log().is_latched();
-    if directory.intake.get() == Intake::Closed
+    if directory.admission.get() == Admission::Closed
         && partitions_in(shard, directory).iter().any(has_unwritten)
     {
         return;
@@ -67,13 +67,13 @@ fn limit_intake(shard: &Rc<Shard>, directory: &Directory) {
             .any(|it| it.state().holds_logs() && !is_behind(it))
     };
     if !is_behind(directory) || !has_better() {
-        return directory.intake.set(Intake::Open);
+        return directory.admission.set(Admission::Open);
     }
     let lacks_memory = shard.budget().waiters() > 0 || shard.replicas().awaits_memory();
     if !(directory.is_stalled.get() && lacks_memory) {
-        return directory.intake.set(Intake::Limited);
+        return directory.admission.set(Admission::Limited);
     }
-    directory.intake.set(Intake::Closed);
+    directory.admission.set(Admission::Closed);
     for partition in partitions_in(shard, directory) {
         partition.release_unwritten();
     }
@@ -90,7 +90,7 @@ fn close(shard: &Rc<Shard>, directory: &Rc<Directory>) {
         .map(|it| it.id());
     for partition in shard.partitions.remove(logs, ErrorCode::KafkaStorageError) {
         partition.release_unwritten();
-        shard.partitions.left(partition.id());
+        shard.partitions.finish_removal(partition.id());
     }
     shard.spawn(require_handover(Rc::clone(shard), Rc::clone(directory)));
 }

@@ -44,9 +44,9 @@ const TICK: Duration = Duration::from_millis(250);
 /// A shard's state for its directories.
 pub(super) struct DirectoriesState {
     set: Arc<DirectorySet>,
-    all: Vec<Rc<Directory>>,
+    directories: Vec<Rc<Directory>>,
     /// One permit, so that the openings of a shard share writes of the table.
-    saving: MemoryBudget,
+    save_permit: MemoryBudget,
     /// Partitions whose entries may be obsolete.
     unassigned: RefCell<BTreeSet<LogId>>,
     /// Logs whose work [`Directories::unless_stalled`] has left running.
@@ -73,16 +73,16 @@ impl DirectoriesState {
     ) -> Self {
         let directory = |parts: DirectoryParts| {
             parts.storage.set_spawner(Rc::new(tasks::catch_up_detached));
-            let full_files = match set.is_several() {
+            let full_files = match set.has_multiple() {
                 true => parts.state.full_files().clone(),
                 false => full_files.clone(),
             };
             Directory::new(parts, spinner, full_files, requests.clone())
         };
         Self {
-            all: parts.into_iter().map(directory).collect(),
+            directories: parts.into_iter().map(directory).collect(),
             set,
-            saving: MemoryBudget::new(1, usize::MAX),
+            save_permit: MemoryBudget::new(1, usize::MAX),
             unassigned: RefCell::default(),
             detached: RefCell::default(),
             withdrawn: RefCell::default(),
@@ -107,7 +107,7 @@ impl<'a> Directories<'a> {
 
     /// Returns the directories in the order of their indexes, including those that are offline.
     pub fn all(self) -> &'a [Rc<Directory>] {
-        &self.state().all
+        &self.state().directories
     }
 
     pub fn iter(self) -> std::slice::Iter<'a, Rc<Directory>> {
@@ -127,7 +127,7 @@ impl<'a> Directories<'a> {
     /// Returns a storage for what all directories share, such as the reader memory. The files of a
     /// log belong to [`Self::of`].
     pub fn storage(self) -> &'a Storage<ShardDisk> {
-        self.state().all[0].storage()
+        self.state().directories[0].storage()
     }
 
     /// Lists the logs in all online directories. For a stalled one, it lists the partitions that
@@ -165,11 +165,11 @@ impl<'a> Directories<'a> {
         self.save_placement().await
     }
 
-    /// Durably raises the layout version so that segments may be evicted and, if `is_held`, logs
+    /// Durably raises the layout version so that segments may be evicted and, if `suspends_evictions`, logs
     /// may record that eviction is suspended.
     #[boxed]
-    pub async fn prepare_evictions(&self, is_held: bool) -> Result<(), Rejection> {
-        let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match is_held {
+    pub async fn prepare_evictions(&self, suspends_evictions: bool) -> Result<(), Rejection> {
+        let (is_allowed, admit): (_, fn(&std::path::Path) -> _) = match suspends_evictions {
             true => (&self.state().allows_eviction_holds, admit_eviction_holds),
             false => (&self.state().allows_evictions, admit_evictions),
         };
@@ -202,9 +202,9 @@ impl<'a> Directories<'a> {
                         .topic(log.topic)
                         .into_iter()
                         .flat_map(|it| it.logs());
-                    let held =
+                    let local =
                         partitions.filter(|(_, it)| it.replicas.contains(&self.shard.broker()));
-                    set.place(held.map(|(log, _)| log).chain([log.parent()]));
+                    set.place(local.map(|(log, _)| log).chain([log.parent()]));
                 }
             }
         }
@@ -212,7 +212,7 @@ impl<'a> Directories<'a> {
 
     /// Checks that one of several directories is still at its path.
     pub(super) async fn check_mounted(self, directory: &Directory) -> Result<(), Rejection> {
-        if self.state().set.is_several() {
+        if self.state().set.has_multiple() {
             probes::verify(directory).await.map_err(storage_error)?;
         }
         directory.check_online()
@@ -220,7 +220,7 @@ impl<'a> Directories<'a> {
 
     /// Schedules the removal of a partition's entry if this broker no longer holds it.
     pub(super) fn record_unassigned(self, log: LogId) {
-        if self.state().set.is_several() && !self.shard.metadata.is_held(log) {
+        if self.state().set.has_multiple() && !self.shard.metadata.is_held(log) {
             self.state().unassigned.borrow_mut().insert(log.parent());
         }
     }
@@ -237,7 +237,7 @@ impl<'a> Directories<'a> {
                 let _ = shard.directories().save_placement().await;
             });
         }
-        if !set.is_several() {
+        if !set.has_multiple() {
             return;
         }
         self.shard.spawn(isolation::watch(self.shard.to_rc()));
@@ -258,7 +258,7 @@ impl<'a> Directories<'a> {
     }
 
     async fn save_placement(self) -> Result<(), Rejection> {
-        let _turn = self.state().saving.acquire(1).await;
+        let _permit = self.state().save_permit.acquire(1).await;
         let set = Arc::clone(&self.state().set);
         if set.is_saved() {
             return Ok(());
@@ -271,10 +271,10 @@ impl<'a> Directories<'a> {
 
     /// Returns this shard's placed partitions.
     async fn placed_partitions(self) -> Vec<LogId> {
-        let own = |log| self.shard.owns(log).then_some(log);
+        let if_owned = |log| self.shard.owns(log).then_some(log);
         self.shard
             .pace()
-            .filter_map(self.state().set.partitions(), own)
+            .filter_map(self.state().set.partitions(), if_owned)
             .await
     }
 }

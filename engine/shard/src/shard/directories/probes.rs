@@ -68,12 +68,12 @@ async fn write_blocks(directory: &Directory, health: &RefCell<DiskHealth>) {
             Some(DiskFault::Slow) => WRITES_WHILE_SLOW,
             _ => 1,
         };
-        let mut longest = Duration::ZERO;
-        health.borrow_mut().probe_began();
+        let mut max_latency = Duration::ZERO;
+        health.borrow_mut().probe_started();
         for _ in 0..writes {
             let started_at = millrace_runtime::now();
             let written = condition::write(directory.disk(), &path, &mut file).await;
-            longest = longest.max(millrace_runtime::elapsed(started_at));
+            max_latency = max_latency.max(millrace_runtime::elapsed(started_at));
             let error = written
                 .err()
                 .inspect(|error| fail_unless_full(directory, error));
@@ -81,7 +81,9 @@ async fn write_blocks(directory: &Directory, health: &RefCell<DiskHealth>) {
                 .filter(DiskError::is_full)
                 .map(|_| state.full_files().add());
         }
-        health.borrow_mut().probe_ended(longest.as_millis() as u64);
+        health
+            .borrow_mut()
+            .probe_ended(max_latency.as_millis() as u64);
         sleep(PROBE_INTERVAL).await;
     }
 }

@@ -39,20 +39,20 @@ pub(super) async fn run(shard: Rc<Shard>) {
             .map(|it| fault_of(it.state()))
             .collect();
         let withdrawing = withdrawals::due(&shard).await;
-        let unable = withdrawals::unable_to_lead(&shard);
+        let unable_to_lead = withdrawals::unable_to_lead(&shard);
         let has_faults = faults.iter().any(Option::is_some)
             || !withdrawing.is_empty()
-            || !unable.is_empty()
+            || !unable_to_lead.is_empty()
             || shard.metadata.cluster().has_replica_faults();
         let inputs = Some((
             faults,
             withdrawing.clone(),
-            unable.clone(),
+            unable_to_lead.clone(),
             shard.metadata.cluster().applied(),
             shard.directories.set.changes(),
         ));
         if has_faults && inputs != settled {
-            match round(&shard, &withdrawing, &unable).await {
+            match round(&shard, &withdrawing, &unable_to_lead).await {
                 Ok(()) => (settled, has_warned) = (inputs, false),
                 Err(_) if has_warned => {}
                 Err(rejection) => {
@@ -61,7 +61,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
                 }
             }
         }
-        match shard.directories.set.is_several() {
+        match shard.directories.set.has_multiple() {
             true => shard.directories.ticked.notified().await,
             false => millrace_runtime::sleep(TICK).await,
         }
@@ -71,17 +71,19 @@ pub(super) async fn run(shard: Rc<Shard>) {
 async fn round(
     shard: &Rc<Shard>,
     withdrawing: &BTreeSet<LogId>,
-    unable: &BTreeSet<LogId>,
+    unable_to_lead: &BTreeSet<LogId>,
 ) -> Result<(), Rejection> {
     let mut steps: BTreeMap<Step, Vec<LogId>> = BTreeMap::new();
-    let partitions = if shard.directories.set.is_several() {
+    let partitions = if shard.directories.set.has_multiple() {
         shard.directories().placed_partitions().await
     } else {
         let logs = shard.directories.withdrawn.borrow();
         logs.iter().map(|log| log.parent()).collect()
     };
     let add = |log| {
-        let own_fault = unable.contains(&log).then_some(ReplicaFault::Offline);
+        let own_fault = unable_to_lead
+            .contains(&log)
+            .then_some(ReplicaFault::Offline);
         if let Some(step) = next_step(shard, log, own_fault, withdrawing.contains(&log)) {
             steps.entry(step).or_default().push(log);
         }
@@ -105,7 +107,7 @@ fn next_step(
     shard: &Shard,
     log: LogId,
     own_fault: Option<ReplicaFault>,
-    withdraws: bool,
+    is_withdrawing: bool,
 ) -> Option<Step> {
     let (cluster, directory) = (
         shard.metadata.cluster(),
@@ -127,8 +129,8 @@ fn next_step(
         (Some(ReplicaFault::Offline), Some(Retirement::Removed)) if partition.leader.is_some() => {
             ReplicaReport::Removed
         }
-        (Some(ReplicaFault::Offline), None) if withdraws => ReplicaReport::Removed,
-        (_, None) if withdraws => ReplicaReport::Offline,
+        (Some(ReplicaFault::Offline), None) if is_withdrawing => ReplicaReport::Removed,
+        (_, None) if is_withdrawing => ReplicaReport::Offline,
         (recorded, _) if recorded == actual => return None,
         _ => match actual {
             None => ReplicaReport::Healthy,

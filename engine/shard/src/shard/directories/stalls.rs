@@ -7,8 +7,8 @@ use crate::partition::{Directory, Partition};
 
 impl Directories<'_> {
     /// Returns whether the broker has more than one data directory.
-    pub fn has_several(self) -> bool {
-        self.state().all.len() > 1
+    pub fn has_multiple(self) -> bool {
+        self.state().directories.len() > 1
     }
 
     /// Resolves once a directory is stalled. A broker's only directory never is.

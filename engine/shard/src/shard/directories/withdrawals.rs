@@ -45,7 +45,8 @@ impl Directories<'_> {
     /// Starts reporting a replica whenever it is [`due`] or [`unable_to_lead`].
     pub(in crate::shard) fn withdraw(self, log: LogId) {
         let directories = self.state();
-        let is_running = directories.set.is_several() || !directories.withdrawn.borrow().is_empty();
+        let is_running =
+            directories.set.has_multiple() || !directories.withdrawn.borrow().is_empty();
         directories.withdrawn.borrow_mut().insert(log);
         if !is_running {
             self.shard.spawn(reports::run(self.shard.to_rc()));

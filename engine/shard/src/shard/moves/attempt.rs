@@ -23,10 +23,10 @@ use crate::partition::{Directory, Partition};
 use crate::shard::Shard;
 
 /// Writes are paused once no more than this remains to be copied.
-const LAST_BYTES: u64 = 4 << 20;
+const FINAL_COPY_BYTES: u64 = 4 << 20;
 
 /// A slow target may delay the partition's writes for this long.
-const LAST_COPY_TIMEOUT: Duration = Duration::from_secs(10);
+const FINAL_COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay between rounds of copying. A round copies nothing while its log is being truncated.
 const ROUND_DELAY: Duration = Duration::from_millis(1);
@@ -76,7 +76,7 @@ impl<'a> Attempt<'a> {
         if self.source().is_some_and(|it| Rc::ptr_eq(it, self.target)) {
             return Ok(());
         }
-        self.next_turn().await?;
+        self.acquire_permit().await?;
         // Boxed after the wait, so that a queued move takes little memory.
         Box::pin(self.relocate()).await
     }
@@ -121,19 +121,20 @@ impl<'a> Attempt<'a> {
                 self.partitions.push(partition);
             }
             self.copy_round(&mut moving).await?;
-            if moving.progress().remaining_bytes <= LAST_BYTES && self.missing_log().is_none() {
+            if moving.progress().remaining_bytes <= FINAL_COPY_BYTES && self.missing_log().is_none()
+            {
                 break;
             }
             // A partition that is written faster than it is copied must not block the others.
-            self.next_turn().await?;
+            self.acquire_permit().await?;
             sleep(ROUND_DELAY).await;
         }
         self.shard.moves.switching.set(Some(self.log));
         let paused = moving.pause().await.map_err(failed)?;
         let timeout = async {
-            sleep(LAST_COPY_TIMEOUT).await;
+            sleep(FINAL_COPY_TIMEOUT).await;
             Err(failed(format!(
-                "the last copy took more than {LAST_COPY_TIMEOUT:?}"
+                "the last copy took more than {FINAL_COPY_TIMEOUT:?}"
             )))
         };
         let copying = async {
@@ -219,12 +220,12 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    async fn next_turn(&mut self) -> Result<(), Interruption> {
+    async fn acquire_permit(&mut self) -> Result<(), Interruption> {
         self.turn = None;
-        let turn = self
+        let permit = self
             .unless_interrupted(self.shard.moves.turn.acquire(1))
             .await?;
-        self.turn = Some(turn.map_err(failed)?);
+        self.turn = Some(permit.map_err(failed)?);
         Ok(())
     }
 

@@ -36,7 +36,7 @@ const ELIGIBLE_WAIT: Duration = Duration::from_secs(30);
 
 /// The bounds of the pause between rounds, which doubles while nothing changes.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
 /// Maximum logs in one request.
 const LOGS_PER_REQUEST: usize = 1000;
@@ -99,22 +99,23 @@ impl Candidates {
         }
     }
 
-    /// Prepares a log of broker `me` for the assignment `state`.
+    /// Prepares a log of broker `local_id` for the assignment `state`.
     pub(in crate::shard) fn assign(
         &self,
-        me: BrokerId,
+        local_id: BrokerId,
         partition: &Partition,
         state: &cluster::Partition,
     ) {
-        let (log, leads) = (partition.id().parent(), state.leader == Some(me));
-        let has_rejoined = !leads && state.in_sync.contains(&me) && partition.has_followed();
+        let (log, is_leader) = (partition.id().parent(), state.leader == Some(local_id));
+        let has_rejoined =
+            !is_leader && state.in_sync.contains(&local_id) && partition.has_followed();
         if has_rejoined || state.replicas.len() == 1 {
             self.unverified.borrow_mut().remove(&log);
         }
         let is_unverified = self.unverified.borrow().contains_key(&log);
         partition.await_comparison(is_unverified);
         let mut elected = self.elected.borrow_mut();
-        if !is_unverified || !leads {
+        if !is_unverified || !is_leader {
             elected.remove(&log);
         } else if elected
             .get(&log)
@@ -170,8 +171,8 @@ async fn run(shard: Rc<Shard>) {
         }
         let started_at = now();
         round(&shard).await;
-        sleep(pause.max(elapsed(started_at)).min(MAX_PAUSE)).await;
-        pause = join::immediately(changed).map_or(MAX_PAUSE.min(pause * 2), |()| MIN_PAUSE);
+        sleep(pause.max(elapsed(started_at)).min(MAX_BACKOFF)).await;
+        pause = join::now_or_never(changed).map_or(MAX_BACKOFF.min(pause * 2), |()| MIN_PAUSE);
     }
 }
 
@@ -180,17 +181,18 @@ async fn round(shard: &Rc<Shard>) {
     let (mut ready, mut requests) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     let prepare = |(log, election): (LogId, Rc<Election>)| {
         let cluster = shard.metadata.cluster();
-        let Some((own, state)) = own_logs(shard, log, election.epoch).zip(cluster.partition(log))
+        let Some((local_logs, state)) =
+            own_logs(shard, log, election.epoch).zip(cluster.partition(log))
         else {
             return;
         };
         for &broker in state.replicas.iter().filter(|it| **it != shard.broker()) {
             if let Some(owner) = online_shard(&cluster, broker, log) {
-                let logs = own.iter().map(|it| (it.id, it.position.last_epoch));
+                let logs = local_logs.iter().map(|it| (it.id, it.position.last_epoch));
                 requests.entry((broker, owner)).or_default().extend(logs);
             }
         }
-        ready.push((log, election, own, state.clone()));
+        ready.push((log, election, local_logs, state.clone()));
     };
     shard.pace().for_each(elected, prepare).await;
     let responses = RefCell::new(Responses::new());
@@ -212,13 +214,17 @@ async fn round(shard: &Rc<Shard>) {
             .map(|((broker, _), logs)| query(*broker, logs)),
     )
     .await;
-    let decide =
-        |(log, election, own, state): (LogId, Rc<Election>, Vec<OwnLog>, cluster::Partition)| {
-            let is_current = shard.metadata.cluster().partition(log) == Some(&state);
-            if is_current && own_logs(shard, log, election.epoch).as_ref() == Some(&own) {
-                decide(shard, election, &own, state, &responses.borrow());
-            }
-        };
+    let decide = |(log, election, local_logs, state): (
+        LogId,
+        Rc<Election>,
+        Vec<OwnLog>,
+        cluster::Partition,
+    )| {
+        let is_current = shard.metadata.cluster().partition(log) == Some(&state);
+        if is_current && own_logs(shard, log, election.epoch).as_ref() == Some(&local_logs) {
+            decide(shard, election, &local_logs, state, &responses.borrow());
+        }
+    };
     shard.pace().for_each(ready, decide).await;
 }
 
@@ -227,7 +233,7 @@ fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>
     if shard.candidates.catching_up.borrow().contains(&log) {
         return None;
     }
-    let own = |id| {
+    let local_log = |id| {
         let partition = shard
             .open_partition(id)
             .filter(|it| it.is_candidate(epoch))?;
@@ -243,7 +249,7 @@ fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>
         .metadata
         .companions(log.topic)
         .logs(log)
-        .map(own)
+        .map(local_log)
         .collect()
 }
 
@@ -251,14 +257,14 @@ fn own_logs(shard: &Shard, log: LogId, epoch: LeaderEpoch) -> Option<Vec<OwnLog>
 fn decide(
     shard: &Rc<Shard>,
     election: Rc<Election>,
-    own: &[OwnLog],
+    local_logs: &[OwnLog],
     state: cluster::Partition,
     responses: &Responses,
 ) {
-    let (this, log) = (&shard.candidates, own[0].id.parent());
+    let (this, log) = (&shard.candidates, local_logs[0].id.parent());
     let (mut peer_candidates, mut awaited, mut is_opening) = (Vec::new(), Vec::new(), false);
     for &broker in state.replicas.iter().filter(|it| **it != shard.broker()) {
-        let states = || own.iter().map(|it| responses.get(&(broker, it.id)));
+        let states = || local_logs.iter().map(|it| responses.get(&(broker, it.id)));
         let open = states().map(|it| match it {
             Some(Some(LogState::Open(description))) => Some(*description),
             _ => None,
@@ -282,23 +288,24 @@ fn decide(
     peer_candidates.sort_by_key(|it| !it.is_witness());
     let plan = peer_candidates
         .iter()
-        .find_map(|it| it.plan(own, election.epoch, &peer_candidates));
+        .find_map(|it| it.plan(local_logs, election.epoch, &peer_candidates));
     if let Some(plan) = &plan {
         this.with(log, |it| it.better = Some(plan.broker));
     }
-    let losses: Vec<_> = own.iter().filter_map(|it| loss(shard, it)).collect();
+    let losses: Vec<_> = local_logs.iter().filter_map(|it| loss(shard, it)).collect();
     let lacks_witness =
         !awaited.is_empty() && !peer_candidates.iter().any(PeerCandidate::is_witness);
     let awaits_eligible = awaited.iter().any(|it| state.eligible.contains(it));
     // A handover to a stale replica would end the eligibility of the awaited one.
     if lacks_witness && (plan.is_none() || awaits_eligible) {
-        let better = this.with(log, |it| it.better).flatten();
+        let better_replica = this.with(log, |it| it.better).flatten();
         let expects_more = is_opening
             || plan.is_none() && !losses.is_empty()
-            || better.is_some_and(|it| awaited.contains(&it));
+            || better_replica.is_some_and(|it| awaited.contains(&it));
         // Only a replica that has responded with an equal log suggests that this one is complete.
         let is_unconfirmed = awaits_eligible
-            && (better.is_some() || !peer_candidates.iter().any(|it| it.contains_all(own)));
+            && (better_replica.is_some()
+                || !peer_candidates.iter().any(|it| it.contains_all(local_logs)));
         let wait = match (expects_more, is_unconfirmed) {
             (true, _) => RESTART_TIMEOUT,
             (false, true) => ELIGIBLE_WAIT,
@@ -329,7 +336,7 @@ fn decide(
     let starts = Vec::from_iter(
         peer_candidates
             .iter()
-            .flat_map(|it| it.later_starts(shard, own)),
+            .flat_map(|it| it.later_starts(shard, local_logs)),
     );
     if !starts.is_empty() && !election.has_starts.get() {
         return before_next_round(shard, log, async move |shard| {
@@ -386,7 +393,7 @@ fn max_wait(
     log: LogId,
     state: &cluster::Partition,
     awaited: &[BrokerId],
-    usual: Duration,
+    default_wait: Duration,
 ) -> Duration {
     let cluster = shard.metadata.cluster();
     let topic = cluster.topic(log.topic).expect("the partition exists");
@@ -405,6 +412,6 @@ fn max_wait(
     // Waiting costs little while too few replicas are present to commit anything.
     match state.replicas.len() - awaited.len() < cluster.min_in_sync(topic) {
         true => RESTART_TIMEOUT,
-        false => usual,
+        false => default_wait,
     }
 }

@@ -27,7 +27,7 @@ const MAX_COPIED_OFFSETS: u64 = 10_000;
 const MAX_HANDOVERS: usize = 3;
 
 /// The pause after a failed step.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// One of the candidate's logs.
 #[derive(PartialEq, Eq)]
@@ -105,40 +105,47 @@ impl PeerCandidate {
 
     /// Returns whether the replica should have all committed records.
     pub(super) fn is_witness(&self) -> bool {
-        self.is_eligible && self.is_sound()
+        self.is_eligible && self.is_intact()
     }
 
     /// Returns a step if one of the replica's logs is better than that of the candidate for `epoch`.
-    /// `all` are the replicas that have responded.
-    pub(super) fn plan(&self, own: &[OwnLog], epoch: LeaderEpoch, all: &[Self]) -> Option<Plan> {
-        let contains_all = self.contains_all(own);
-        let may_lead = self.is_witness() || self.is_sound() && contains_all;
+    /// `peers` are the replicas that have responded.
+    pub(super) fn plan(
+        &self,
+        local_logs: &[OwnLog],
+        epoch: LeaderEpoch,
+        peers: &[Self],
+    ) -> Option<Plan> {
+        let contains_all = self.contains_all(local_logs);
+        let may_lead = self.is_witness() || self.is_intact() && contains_all;
         // Each replica may have a log that the other cannot copy. If the leadership keeps coming
         // back, the first such log decides.
         let mut may_hand_back = false;
-        let mut logs = own.iter().zip(&self.logs).enumerate();
-        logs.find_map(|(index, (own, other))| {
-            let (view, end) = (self.view(other), own.position.end);
+        let mut logs = local_logs.iter().zip(&self.logs).enumerate();
+        logs.find_map(|(index, (local_logs, other))| {
+            let (view, end) = (self.view(other), local_logs.position.end);
             let may_hand_over =
-                self.is_sound() && !(self.handovers >= MAX_HANDOVERS && may_hand_back);
-            may_hand_back |= view.may_hand_back(own.as_candidate());
+                self.is_intact() && !(self.handovers >= MAX_HANDOVERS && may_hand_back);
+            may_hand_back |= view.may_hand_back(local_logs.as_candidate());
             // Records of a later epoch mean that this broker has been replaced.
             if other.last_epoch >= Some(epoch) {
                 return None;
             }
-            let witnesses = all.iter().filter(|it| it.is_witness());
+            let witnesses = peers.iter().filter(|it| it.is_witness());
             let starts = witnesses.map(|it| it.logs[index].start);
-            let highest_start = starts.fold(own.position.log_start, Offset::max);
+            let highest_start = starts.fold(local_logs.position.log_start, Offset::max);
             // A copy of compacted records may lack the tombstones of the candidate's keys.
             let is_far = other.end > end.plus(MAX_COPIED_OFFSETS) || other.compacted_end > end;
-            let step = match view.catch_up(own.as_candidate(), highest_start)? {
-                CatchUp::Append if is_far && may_lead && contains_all => CatchUp::HandOver,
-                CatchUp::HandOver if !may_hand_over => return None,
+            let step = match view.catch_up(local_logs.as_candidate(), highest_start)? {
+                CatchUp::Append if is_far && may_lead && contains_all => {
+                    CatchUp::TransferLeadership
+                }
+                CatchUp::TransferLeadership if !may_hand_over => return None,
                 step => step,
             };
             Some(Plan {
                 broker: self.broker,
-                log: own.id,
+                log: local_logs.id,
                 step,
                 end: other.end,
                 may_lead,
@@ -147,31 +154,37 @@ impl PeerCandidate {
     }
 
     /// Returns whether each of the candidate's logs is a prefix of this replica's.
-    pub(super) fn contains_all(&self, own: &[OwnLog]) -> bool {
-        own.iter()
+    pub(super) fn contains_all(&self, local_logs: &[OwnLog]) -> bool {
+        local_logs
+            .iter()
             .zip(&self.logs)
-            .all(|(own, other)| self.view(other).contains(own.position))
+            .all(|(local_logs, other)| self.view(other).contains(local_logs.position))
     }
 
     /// Returns the candidate's logs whose start offset is below this replica's, with that offset.
     /// An older or damaged disk may have lost a deletion. A tiered log learns its start from the
     /// bucket instead.
-    pub(super) fn later_starts(&self, shard: &Shard, own: &[OwnLog]) -> Vec<(LogId, Offset)> {
+    pub(super) fn later_starts(
+        &self,
+        shard: &Shard,
+        local_logs: &[OwnLog],
+    ) -> Vec<(LogId, Offset)> {
         let is_local =
             |it: Rc<Partition>| !it.log().settings().tiers() && !it.tier().has_remote_tier();
-        own.iter()
+        local_logs
+            .iter()
             .zip(&self.logs)
-            .filter(|(own, other)| {
-                self.is_sound()
-                    && other.start > own.position.log_start
-                    && own.continues(other)
-                    && shard.open_partition(own.id).is_some_and(is_local)
+            .filter(|(local_logs, other)| {
+                self.is_intact()
+                    && other.start > local_logs.position.log_start
+                    && local_logs.continues(other)
+                    && shard.open_partition(local_logs.id).is_some_and(is_local)
             })
-            .map(|(own, other)| (own.id, other.start))
+            .map(|(local_logs, other)| (local_logs.id, other.start))
             .collect()
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_intact(&self) -> bool {
         !self.logs.iter().any(|it| it.is_faulty)
     }
 
@@ -200,7 +213,7 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
             Err(_) => hand_over(shard, plan, state).await,
             Ok(()) => Ok(Outcome::CompareAgain),
         },
-        CatchUp::HandOver => hand_over(shard, plan, state).await,
+        CatchUp::TransferLeadership => hand_over(shard, plan, state).await,
         CatchUp::Append => match append(shard, &partition, plan, state.leader_epoch).await {
             // For example, this broker's disk is full.
             Ok(Outcome::Unusable) | Err(_) if plan.may_lead => hand_over(shard, plan, state).await,
@@ -211,7 +224,7 @@ pub(super) async fn run(shard: &Shard, plan: &Plan, state: &cluster::Partition) 
         Ok(outcome) => outcome,
         Err(error) => {
             millrace_log::warn!(partition = name, broker = %plan.broker, %error, "cannot catch up with another replica yet");
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
             Outcome::CompareAgain
         }
     }
@@ -224,7 +237,7 @@ pub(super) async fn advance_starts(shard: &Shard, starts: Vec<(LogId, Offset)>) 
             && partition.set_log_start(start).await.is_err()
         {
             // A full disk must not keep the partition without a leader.
-            partition.move_start(start);
+            partition.advance_start(start);
         }
     }
 }
@@ -255,16 +268,16 @@ async fn append(
             }
             // A replica that does not respond must not be made the leader.
             Err(_) => {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 break;
             }
         };
-        let continues = |run: &ReplicaRun| {
+        let is_contiguous = |run: &ReplicaRun| {
             !run.is_empty() && run.base() == end && run.epochs().iter().all(|it| it.epoch < epoch)
         };
         match ReplicaRun::check(plan.log, vec![frames.into()])
             .ok()
-            .filter(continues)
+            .filter(is_contiguous)
         {
             Some(run) => partition.append_missing(epoch, &run).await?,
             None => return Ok(Outcome::Unusable),

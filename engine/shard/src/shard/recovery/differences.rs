@@ -28,16 +28,16 @@ pub(super) enum Mismatch {
     Unavailable(BrokerId, Offset),
 }
 
-/// Compares the records below the high watermark, for as long as `continues` returns true.
+/// Compares the records below the high watermark, for as long as `should_continue` returns true.
 pub(super) async fn compare(
     shard: &Rc<Shard>,
     partition: &Partition,
-    continues: impl Fn() -> bool,
+    should_continue: impl Fn() -> bool,
 ) -> Result<(), Mismatch> {
     let (mut next, end, mut advanced_at) = (Offset::ZERO, partition.last_high_watermark(), now());
     while next < end
-        && continues()
-        && partition.ended_with().is_none()
+        && should_continue()
+        && partition.close_reason().is_none()
         && let Some(broker) = next_replica(shard, partition.id())
     {
         let is_in_sync = || {
@@ -58,11 +58,11 @@ pub(super) async fn compare(
 
 fn next_replica(shard: &Shard, log: LogId) -> Option<BrokerId> {
     let replicas = shard.metadata.partition(log).ok()?.replicas;
-    let mut later = replicas
+    let mut following = replicas
         .into_iter()
         .skip_while(|it| *it != shard.broker())
         .skip(1);
-    later.find(|it| online_shard(&shard.metadata.cluster(), *it, log).is_some())
+    following.find(|it| online_shard(&shard.metadata.cluster(), *it, log).is_some())
 }
 
 /// Compares one response, and returns the offset after it.
@@ -95,17 +95,17 @@ async fn compare_from(
         offsets: from..to,
         anchor: None,
     };
-    let own = log.read_copy(&request).await.unwrap_or_default();
+    let local = log.read_copy(&request).await.unwrap_or_default();
     let other = read(shard, broker, id, request).await.unwrap_or_default();
     shard.replicas().throttle_reader(other.len()).await;
-    let (mut own, mut other) = (frames(&own, id).peekable(), frames(&other, id).peekable());
+    let (mut local, mut other) = (frames(&local, id).peekable(), frames(&other, id).peekable());
     let mut reached = from;
-    while let (Some(a), Some(b)) = (own.peek(), other.peek()) {
-        if is_whole(a) && is_whole(b) && a.bytes() != b.bytes() {
+    while let (Some(a), Some(b)) = (local.peek(), other.peek()) {
+        if is_uncompacted(a) && is_uncompacted(b) && a.bytes() != b.bytes() {
             return Err(Mismatch::Different(broker, reached));
         }
         reached = a.next_offset().min(b.next_offset());
-        own.next_if(|it| it.next_offset() == reached);
+        local.next_if(|it| it.next_offset() == reached);
         other.next_if(|it| it.next_offset() == reached);
     }
     (reached > from)
@@ -122,7 +122,7 @@ fn frames(mut bytes: &[u8], log: LogId) -> impl Iterator<Item = Frame<'_>> {
 }
 
 /// Returns whether compaction has left a frame unchanged.
-fn is_whole(frame: &Frame<'_>) -> bool {
+fn is_uncompacted(frame: &Frame<'_>) -> bool {
     let header = frame.header();
     header.base_offset.plus(header.record_count.into()) == header.next_offset()
         && header.delete_horizon == Timestamp(0)

@@ -86,11 +86,11 @@ pub(in crate::shard) async fn store(shard: &Shard, directory: &Directory) {
         if partition.directory().index() == directory.index() && !may_be_short {
             // After a restart, a replica does not know the high watermark at first.
             let stored = directory.stored_high_watermark(partition.id());
-            let known = partition.last_high_watermark().max(stored);
+            let high_watermark = partition.last_high_watermark().max(stored);
             set(
                 directory,
                 partition.id(),
-                known.min(partition.log().durable_end()),
+                high_watermark.min(partition.log().durable_end()),
             );
         }
     };

@@ -37,7 +37,7 @@ pub fn waiting_leaders(shard: &Shard) -> Vec<(LogId, Timestamp, String)> {
 pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
     let unknown = shard.deleted_logs.unexplained().into_iter();
     let unknown = unknown.filter(|log| !shard.metadata.is_held(*log));
-    let mut all: Vec<_> = unknown
+    let mut entries: Vec<_> = unknown
         .map(|log| {
             (
                 log,
@@ -46,13 +46,13 @@ pub fn set_aside(shard: &Shard) -> Vec<(LogId, String)> {
         })
         .collect();
     for partition in shard.open_partitions() {
-        let files = partition.log().set_aside_files().into_iter();
-        all.extend(files.filter(|it| it.is_committed).map(|it| {
+        let files = partition.log().backups().into_iter();
+        entries.extend(files.filter(|it| it.is_committed).map(|it| {
             let (name, last) = (partition.name(), it.to.0 - 1);
             let message = format!("offsets {} to {last} of {name} were truncated although they may have been acknowledged", it.from);
             (partition.id(), message)
         }));
     }
-    all.extend(shard.candidates.losses.borrow().iter().cloned());
-    all
+    entries.extend(shard.candidates.losses.borrow().iter().cloned());
+    entries
 }

@@ -25,7 +25,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum bytes of frames in one response.
-const PART_LEN: usize = MAX_MESSAGE_LEN / 2;
+const MAX_RESPONSE_LEN: usize = MAX_MESSAGE_LEN / 2;
 
 /// Handles an authorized request.
 ///
@@ -57,12 +57,12 @@ pub async fn respond(shard: &Rc<Shard>, request: LogRequest) -> Result<LogRespon
                 offsets: from..to,
                 anchor,
             };
-            let read = async move |owner: Rc<Shard>| read_own(&owner, log, &request).await;
+            let read = async move |owner: Rc<Shard>| read_local(&owner, log, &request).await;
             let frames = shard.on(shard.owner(log), read).await??;
             let rest = frames.get(skip as usize..).unwrap_or_default();
             Ok(LogResponse::Frames {
                 len: u32::try_from(frames.len()).expect("a frame is below 4 GiB"),
-                bytes: rest[..rest.len().min(PART_LEN)].to_vec(),
+                bytes: rest[..rest.len().min(MAX_RESPONSE_LEN)].to_vec(),
             })
         }
         LogRequest::Scrub { start } => scrubber::progress(shard, start)
@@ -98,7 +98,11 @@ fn state_of(shard: &Shard, log: LogId, last: Option<LeaderEpoch>) -> LogState {
     })
 }
 
-async fn read_own(shard: &Shard, log: LogId, request: &CopyRequest) -> Result<Vec<u8>, Rejection> {
+async fn read_local(
+    shard: &Shard,
+    log: LogId,
+    request: &CopyRequest,
+) -> Result<Vec<u8>, Rejection> {
     let closed = || Rejection::new(ErrorCode::ReplicaNotAvailable, "the log is not open");
     let partition = shard.open_partition(log).ok_or_else(closed)?;
     let frames = partition.log().read_copy(request).await;
@@ -118,11 +122,11 @@ async fn read_own(shard: &Shard, log: LogId, request: &CopyRequest) -> Result<Ve
 
 /// Returns the shard that has a broker's replica, if it can be expected to respond.
 pub(super) fn online_shard(cluster: &Cluster, broker: BrokerId, log: LogId) -> Option<ShardId> {
-    let known = cluster
+    let registration = cluster
         .broker(broker)
         .filter(|it| it.state != BrokerState::Fenced)?;
     let is_hung = cluster.disk_fault(broker) == Some(DiskFault::Hung);
-    let shards = ShardCount::new(known.shards)?;
+    let shards = ShardCount::new(registration.shards)?;
     (!is_hung && !cluster.is_offline(log, broker)).then(|| log.shard(shards))
 }
 

@@ -74,7 +74,9 @@ pub(in crate::shard) async fn run(shard: Rc<Shard>) {
         let changed = or(scrubber.requested.notified(), shard.config.changed());
         let is_requested = scrubber.is_requested.take();
         match interval(&shard).map(|it| it.min(max_interval).saturating_sub(elapsed(last))) {
-            Some(left) if !is_requested && !left.is_zero() => or(changed, sleep(left)).await,
+            Some(remaining) if !is_requested && !remaining.is_zero() => {
+                or(changed, sleep(remaining)).await
+            }
             None if !is_requested => changed.await,
             _ => {
                 Box::pin(
@@ -119,8 +121,8 @@ impl Pass<'_> {
         let mut logs = Vec::new();
         for directory in shard.directories().online() {
             match directory.storage().directories().await {
-                Ok(found) => logs.extend(
-                    found
+                Ok(on_disk) => logs.extend(
+                    on_disk
                         .into_iter()
                         .filter(|it| shard.owns(*it) && shard.metadata.is_held(*it)),
                 ),
@@ -133,7 +135,7 @@ impl Pass<'_> {
         let first = random() as usize % logs.len().max(1);
         logs.rotate_left(first);
         self.count(|it| it.logs = logs.len() as u64);
-        for log in logs.into_iter().take_while(|_| self.continues()) {
+        for log in logs.into_iter().take_while(|_| self.should_continue()) {
             self.scrub(log).await;
             self.count(|it| it.finished += 1);
         }
@@ -157,7 +159,11 @@ impl Pass<'_> {
         } else {
             READ_LEN
         };
-        while next < end && !is_stuck && self.continues() && partition.ended_with().is_none() {
+        while next < end
+            && !is_stuck
+            && self.should_continue()
+            && partition.close_reason().is_none()
+        {
             match partition.log().scrub(next, len).await {
                 Ok(Some((reached, bytes))) => {
                     // An unreadable footer is damage, but does not fail the read.
@@ -183,7 +189,7 @@ impl Pass<'_> {
         if self.is_requested
             && !is_damaged
             && let Err(mismatch) =
-                differences::compare(shard, &partition, || self.continues()).await
+                differences::compare(shard, &partition, || self.should_continue()).await
         {
             millrace_log::error!(partition = partition.name(), %mismatch, "the comparison of replicas failed");
             (failed_at, is_damaged) = (Some(next), true);
@@ -211,12 +217,12 @@ impl Pass<'_> {
         let ended = async {
             partition.ended().await;
         };
-        if self.continues() {
+        if self.should_continue() {
             or(pause, or(changed, ended)).await;
         }
     }
 
-    fn continues(&self) -> bool {
+    fn should_continue(&self) -> bool {
         let is_enabled = self.is_requested || interval(self.shard).is_some();
         is_enabled
             && !self.shard.scrubber.is_requested.get()
@@ -234,7 +240,7 @@ impl Pass<'_> {
 async fn is_repaired(partition: &Partition, found_at: Instant) -> bool {
     while partition.log().has_damage()
         && elapsed(found_at) < REPAIR_TIMEOUT
-        && partition.ended_with().is_none()
+        && partition.close_reason().is_none()
     {
         sleep(REPAIR_INTERVAL).await;
     }

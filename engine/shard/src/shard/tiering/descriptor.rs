@@ -98,7 +98,7 @@ impl Tiering<'_> {
             retention_defaults(&self.shard.metadata.defaults()),
         );
         let topic = match cluster.topic(id) {
-            Some(topic) => TopicRecord::of_live(topic, defaults),
+            Some(topic) => TopicRecord::describe_existing(topic, defaults),
             None => TopicRecord::of_deleted(cluster.deleted_topic(id)?, defaults),
         };
         let revision = Revision {
@@ -140,7 +140,7 @@ impl Descriptor {
 
 impl TopicRecord {
     /// Describes an existing topic.
-    pub fn of_live(topic: &ClusterTopic, defaults: SettingValues) -> Self {
+    pub fn describe_existing(topic: &ClusterTopic, defaults: SettingValues) -> Self {
         Self {
             name: topic.name.to_string(),
             partitions: partition_count(topic),

@@ -149,7 +149,7 @@ async fn reconcile(
     epoch: LeaderEpoch,
 ) -> Result<(), Box<dyn Error>> {
     let partition = shard.replica(log).await?;
-    if partition.leads_in() == Some(epoch) {
+    if partition.leading_epoch() == Some(epoch) {
         // The leadership began before the topic was tiered.
         return Ok(());
     }
@@ -166,7 +166,7 @@ async fn reconcile(
         while partition.awaits_comparison() {
             sleep(MIN_BACKOFF).await;
             if partition.leader_epoch() != epoch
-                || partition.ended_with().is_some()
+                || partition.close_reason().is_some()
                 || shard.draining().raised().is_some()
             {
                 return Err("the leadership ended before the logs were compared".into());
@@ -193,13 +193,13 @@ async fn claim(
         nonce: random(),
         may_create: false,
     };
-    let known = KnownState {
+    let known_state = KnownState {
         leader_epoch: Some(leader_epoch),
         tier: partition.log().tier(),
         evicted: None,
     };
     let cache = ReadCache::new(&*bucket, log);
-    match rebuild(&cache, partition, claim.owner, &known).await {
+    match rebuild(&cache, partition, claim.owner, &known_state).await {
         // A head that an earlier leader still replaces is current.
         Ok(_) | Err(TierError::Superseded) => {}
         Err(error) => return Err(error.into()),
@@ -225,7 +225,7 @@ pub(super) async fn rebuild(
     bucket: &dyn Bucket,
     partition: &Partition,
     owner: Owner,
-    known: &KnownState,
+    known_state: &KnownState,
 ) -> Result<Option<Head>, TierError> {
     let author = ChangeAuthor {
         log: partition.id(),
@@ -233,7 +233,7 @@ pub(super) async fn rebuild(
         nonce: random(),
         now: clock::timestamp(),
     };
-    let head = Box::pin(rebuild_head(bucket, author, known)).await?;
+    let head = Box::pin(rebuild_head(bucket, author, known_state)).await?;
     if let Some(head) = &head {
         millrace_log::warn!(partition = partition.name(), end = %head.tiered_end, "rebuilt the list of objects in remote storage");
     }

@@ -156,9 +156,9 @@ impl Tiering<'_> {
             return Err(StoreError::Rejected(reason.to_owned()));
         };
         self.state().ownership.has_seen_store.set(true);
-        let former = self.shard.metadata.cluster().former_founding_ids();
-        if former.iter().any(|it| it.to_string() == store.founding) {
-            store = succeed(&*bucket, store, &founding_id).await?;
+        let former_ids = self.shard.metadata.cluster().former_founding_ids();
+        if former_ids.iter().any(|it| it.to_string() == store.founding) {
+            store = take_over_store(&*bucket, store, &founding_id).await?;
         }
         if store.founding != founding_id {
             return Err(StoreError::Rejected(format!(
@@ -173,22 +173,24 @@ impl Tiering<'_> {
 }
 
 /// Takes the store over from the quorum that this cluster has lost. Returns `store` as it is then.
-async fn succeed(
+async fn take_over_store(
     bucket: &dyn Bucket,
-    former: StoreRecord,
+    previous_record: StoreRecord,
     founding_id: &str,
 ) -> Result<StoreRecord, StoreError> {
     let next = StoreRecord {
         founding: founding_id.to_owned(),
-        generation: former.generation.saturating_add(1),
-        ..former.clone()
+        generation: previous_record.generation.saturating_add(1),
+        ..previous_record.clone()
     };
-    let change = |stored: Option<&StoreRecord>| Ok((stored == Some(&former)).then(|| next.clone()));
+    let change =
+        |stored: Option<&StoreRecord>| Ok((stored == Some(&previous_record)).then(|| next.clone()));
     let stored = document::update(bucket, keys::STORE, change).await?;
     let stored = stored.ok_or(BucketError::NotFound)?;
     if stored == next
         && next.restoring.is_none()
-        && let Err(error) = copy_snapshots(bucket, former.generation, next.generation).await
+        && let Err(error) =
+            copy_snapshots(bucket, previous_record.generation, next.generation).await
     {
         millrace_log::warn!(%error, "cannot copy the snapshots of the former quorum in remote storage");
     }

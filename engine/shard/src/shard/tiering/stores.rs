@@ -130,7 +130,7 @@ impl Tiering<'_> {
             sleep(wait.min(QUOTA_CHECK)).await;
             match self.store_rate(setting) {
                 Some(current) => rate = current,
-                None => return debt().forgive(),
+                None => return debt().clear(),
             }
         }
     }
@@ -178,7 +178,7 @@ impl Debt {
         (nanos > 0).then(|| Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
-    fn forgive(&mut self) {
+    fn clear(&mut self) {
         self.paid = self.charged;
     }
 

@@ -23,10 +23,12 @@ impl GroupConsumer {
     /// Returns the next offset to be read in a partition, or `None` if it is not assigned.
     #[must_use]
     pub fn position(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
-        let is_it = |of: &GroupPartition| &*of.topic == topic && of.log.partition == partition;
+        let is_it = |assigned: &GroupPartition| {
+            &*assigned.topic == topic && assigned.log.partition == partition
+        };
         let mut positions = self.positions();
         positions
-            .find(|(of, _)| is_it(of))
+            .find(|(assigned, _)| is_it(assigned))
             .map(|(_, position)| position)
     }
 

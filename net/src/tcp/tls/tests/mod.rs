@@ -20,7 +20,7 @@ use rustls::{ClientConnection, SupportedProtocolVersion};
 use socket2::SockRef;
 
 use crate::tcp::socket::SENDS;
-use crate::tcp::{Room, Rope, TcpSocket, TlsLayer};
+use crate::tcp::{ReadBuffer, Rope, TcpSocket, TlsLayer};
 use crate::tls::tests::handshakes::{client, load, load_with_suite};
 use crate::tls::{TcpIdentity, TlsOptions};
 
@@ -68,7 +68,7 @@ impl Pair {
         let mut pair = Self {
             client: client(version, None).unwrap(),
             wire,
-            server: TlsLayer::begin(identity, BytesMut::new()).unwrap(),
+            server: TlsLayer::start(identity, BytesMut::new()).unwrap(),
             socket: TcpStream::from(OwnedFd::from(socket)).into(),
             allocated: 0,
         };
@@ -95,10 +95,14 @@ impl Pair {
     }
 
     /// Sends `records`, and lets the server read all plaintext, `len` bytes at a time.
-    fn deliver(&mut self, records: &[u8], of: &mut BytesMut, len: usize) {
+    fn deliver(&mut self, records: &[u8], buffer: &mut BytesMut, len: usize) {
         self.wire.write_all(records).unwrap();
         let before = allocated_bytes();
-        while let Some(read) = self.server.read(&self.socket, [Room { of, len }]).unwrap() {
+        while let Some(read) = self
+            .server
+            .read(&self.socket, [ReadBuffer { of: buffer, len }])
+            .unwrap()
+        {
             assert!(read > 0);
         }
         self.allocated += allocated_bytes() - before;
@@ -112,7 +116,7 @@ impl Pair {
         // Like a Kafka connection, stop at the first short read.
         while self
             .server
-            .read(&self.socket, [Room { of: &mut read, len }])
+            .read(&self.socket, [ReadBuffer { of: &mut read, len }])
             .unwrap()
             == Some(len)
         {}
@@ -183,8 +187,8 @@ fn an_idle_connection_holds_no_buffer() {
     pair.respond(&random(2, MIB));
     let before = live_bytes();
     drop(pair.server);
-    let held = before - live_bytes();
-    assert!(held < 8 << 10, "{held}");
+    let retained_bytes = before - live_bytes();
+    assert!(retained_bytes < 8 << 10, "{retained_bytes}");
 }
 
 #[test]

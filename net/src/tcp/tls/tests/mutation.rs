@@ -31,17 +31,17 @@ fn mutate(bytes: &mut Vec<u8>, rng: &mut Rng) {
 
 /// Sends `bytes` in parts. Returns the plaintext, and whether the connection accepts more.
 fn send(pair: &mut Pair, bytes: &[u8], rng: &mut Rng) -> (Vec<u8>, bool) {
-    let mut all = Vec::new();
+    let mut plaintext = Vec::new();
     for part in bytes.chunks(rng.usize(1..200)) {
         let (plain, last) = pair.feed(part);
-        all.extend(plain);
+        plaintext.extend(plain);
         match last.map_err(|error| error.kind()) {
             Ok(None) => assert!(!pair.server.is_readable(), "the reader would spin"),
-            Ok(Some(0)) | Err(ErrorKind::InvalidData) => return (all, false),
+            Ok(Some(0)) | Err(ErrorKind::InvalidData) => return (plaintext, false),
             other => panic!("{other:?}"),
         }
     }
-    (all, true)
+    (plaintext, true)
 }
 
 #[test]
@@ -55,11 +55,11 @@ fn mutated_ciphertext_yields_exactly_the_records_before_the_change() {
         (0..rng.u8(1..4)).for_each(|_| mutate(&mut bytes, rng));
         let (mut rest, mut expected) = (&bytes[..], Vec::new());
         for (record, part) in records.iter().zip(parts) {
-            let Some(later) = rest.strip_prefix(&record[..]) else {
+            let Some(tail) = rest.strip_prefix(&record[..]) else {
                 break;
             };
             expected.extend_from_slice(part);
-            rest = later;
+            rest = tail;
         }
         assert_eq!(send(&mut pair, &bytes, rng).0, expected);
     });

@@ -44,8 +44,11 @@ impl Pair {
         self.wire.write_all(records).unwrap();
         let mut plain = BytesMut::with_capacity(MIB);
         loop {
-            let (of, len) = (&mut plain, 5_000);
-            match self.server.read(&self.socket, [Room { of, len }]) {
+            let (buffer, len) = (&mut plain, 5_000);
+            match self
+                .server
+                .read(&self.socket, [ReadBuffer { of: buffer, len }])
+            {
                 Ok(Some(1..)) => {}
                 last => return (plain, last),
             }
@@ -245,9 +248,11 @@ fn padding_is_removed_and_ends_a_read_early() {
     padded.resize(RECORD_LEN, 0);
     let records = pair.craft(&[(PADDED, &padded[..]); 6]);
     pair.wire.write_all(&records).unwrap();
-    let (of, len) = (&mut BytesMut::with_capacity(100), 100);
-    pair.server.read(&pair.socket, [Room { of, len }]).unwrap();
-    assert_eq!(*of, "a\0a\0a\0");
+    let (buffer, len) = (&mut BytesMut::with_capacity(100), 100);
+    pair.server
+        .read(&pair.socket, [ReadBuffer { of: buffer, len }])
+        .unwrap();
+    assert_eq!(*buffer, "a\0a\0a\0");
     pair.assert_accepts(&[], b"a\0a\0a\0");
 }
 

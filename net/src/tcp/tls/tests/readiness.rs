@@ -39,13 +39,23 @@ fn a_blocked_handshake_and_buffered_records_wake_the_reader() {
     let identity = load(&TlsOptions::default()).unwrap();
     let serve = async {
         let server = TcpConnection::join(socket.into(), Spinner::new(Duration::ZERO)).unwrap();
-        server.begin_tls(&identity, hello[..].into()).unwrap();
-        let of = &mut BytesMut::with_capacity(4);
-        assert_eq!(server.try_read([Room { of, len: 1 }]).unwrap(), None);
+        server.start_tls(&identity, hello[..].into()).unwrap();
+        let buffer = &mut BytesMut::with_capacity(4);
+        assert_eq!(
+            server
+                .try_read([ReadBuffer { of: buffer, len: 1 }])
+                .unwrap(),
+            None
+        );
         let client = thread::spawn(exchange);
-        while *of != "abcd" {
+        while *buffer != "abcd" {
             server.readable().await;
-            assert_ne!(server.try_read([Room { of, len: 1 }]).unwrap(), Some(0));
+            assert_ne!(
+                server
+                    .try_read([ReadBuffer { of: buffer, len: 1 }])
+                    .unwrap(),
+                Some(0)
+            );
         }
         server.shut_down();
         client

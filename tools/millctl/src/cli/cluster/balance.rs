@@ -12,7 +12,7 @@ use super::super::exit::{Exit, Failure};
 use super::super::output::{Output, table};
 use super::super::reports::collect;
 use super::super::topic::find;
-use super::listed;
+use super::format_ids;
 
 /// A new controller makes its first plan after five seconds.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -109,8 +109,8 @@ fn text(
     let moves = plan.moves.iter().map(|it| {
         vec![
             format!("{}-{}", it.topic, it.partition),
-            listed(&it.from),
-            listed(&it.to),
+            format_ids(&it.from),
+            format_ids(&it.to),
             bytes(it.bytes),
             it.reason.clone(),
         ]
@@ -147,7 +147,7 @@ fn text(
 
 /// Returns a table that ends with a newline, unless it has no rows.
 fn section(header: &str, rows: impl Iterator<Item = Vec<String>>) -> Option<String> {
-    let mut all = vec![header.split(' ').map(str::to_owned).collect()];
-    all.extend(rows);
-    (all.len() > 1).then(|| format!("{}\n", table(&all).trim_end()))
+    let mut table_rows = vec![header.split(' ').map(str::to_owned).collect()];
+    table_rows.extend(rows);
+    (table_rows.len() > 1).then(|| format!("{}\n", table(&table_rows).trim_end()))
 }

@@ -59,39 +59,39 @@ pub(super) async fn decommission(
     let result = client.cordon_broker(broker, true).await;
     result.map_err(|error| failure(&error))?;
     let until = Instant::now() + Duration::from_secs(options.timeout);
-    let mut left = held_by(client, broker).await?;
-    while left > 0 && !options.no_wait {
+    let mut remaining = replica_count(client, broker).await?;
+    while remaining > 0 && !options.no_wait {
         if Instant::now() >= until {
             let message = format!(
-                "broker {broker} still holds {left} partitions; their reassignment continues"
+                "broker {broker} still holds {remaining} partitions; their reassignment continues"
             );
             return Err(Failure::new(Exit::Other, message));
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
-        left = held_by(client, broker).await?;
+        remaining = replica_count(client, broker).await?;
     }
     let emptied = DrainStatus {
         broker: broker.0,
-        replicas: left,
+        replicas: remaining,
     };
     output.result(&emptied, |e| match e.replicas {
         0 => format!(
             "broker {} holds no partitions: it can be stopped and unregistered",
             e.broker
         ),
-        left => format!(
-            "broker {} is being drained: {left} partitions are left",
+        remaining => format!(
+            "broker {} is being drained: {remaining} partitions are left",
             e.broker
         ),
     })
 }
 
-async fn held_by(client: &Client, broker: BrokerId) -> Result<u32, Failure> {
-    let found: ClusterDescription = client
+async fn replica_count(client: &Client, broker: BrokerId) -> Result<u32, Failure> {
+    let cluster: ClusterDescription = client
         .describe_cluster()
         .await
         .map_err(|error| failure(&error))?;
-    let mut brokers = found.brokers.iter();
+    let mut brokers = cluster.brokers.iter();
     let status = brokers.find(|status| status.info.id == broker);
     Ok(status.map_or(0, |status| status.replicas))
 }
@@ -160,7 +160,7 @@ pub(super) async fn reassign(
             "{}-{} moves to {}",
             r.topic,
             r.partition,
-            super::listed(&r.replicas)
+            super::format_ids(&r.replicas)
         ),
     })
 }
@@ -175,9 +175,9 @@ pub(super) async fn elect_preferred(
     topic: String,
     output: &Output,
 ) -> Result<(), Failure> {
-    let found = find(client, &topic).await?;
-    let logs: Result<Vec<_>, _> = (0..found.partitions())
-        .map(|partition| log_of(&found, partition))
+    let metadata = find(client, &topic).await?;
+    let logs: Result<Vec<_>, _> = (0..metadata.partitions())
+        .map(|partition| log_of(&metadata, partition))
         .collect();
     let done = client.elect_preferred(logs?).await;
     done.map_err(|error| failure(&error))?;

@@ -32,15 +32,15 @@ pub(super) async fn fetch_states(client: &Client) -> Vec<MetadataCopy> {
             tokio::time::sleep(PAUSE).await;
         }
         copies = client.compare_metadata().await.unwrap_or_default();
-        if behind(&copies).is_empty() {
+        if lagging(&copies).is_empty() {
             break;
         }
     }
     copies
 }
 
-pub(super) fn shown(copies: &[MetadataCopy]) -> Vec<CopySummary> {
-    let shown = |it: &MetadataCopy| {
+pub(super) fn summaries(copies: &[MetadataCopy]) -> Vec<CopySummary> {
+    let summarize = |it: &MetadataCopy| {
         let state = it.state.as_ref();
         CopySummary {
             broker: it.broker.0,
@@ -50,7 +50,7 @@ pub(super) fn shown(copies: &[MetadataCopy]) -> Vec<CopySummary> {
             topics: state.map(|state| state.topics),
         }
     };
-    copies.iter().map(shown).collect()
+    copies.iter().map(summarize).collect()
 }
 
 /// Pairs this broker's copy with that of each other broker that responded.
@@ -58,42 +58,47 @@ fn pairs(copies: &[MetadataCopy]) -> impl Iterator<Item = ((u32, &CopyState), (u
     let mut known = copies
         .iter()
         .filter_map(|it| Some((it.broker.0, it.state.as_ref()?)));
-    let own = known.next();
-    known.filter_map(move |other| Some((own?, other)))
+    let local = known.next();
+    known.filter_map(move |other| Some((local?, other)))
 }
 
-fn is_apart(one: &CopyState, other: &CopyState) -> bool {
-    matches!((&one.founding, &other.founding), (Some(one), Some(other)) if one != other)
+fn is_different_cluster(first: &CopyState, other: &CopyState) -> bool {
+    matches!((&first.founding, &other.founding), (Some(first), Some(other)) if first != other)
 }
 
 /// Returns the brokers that lag behind another broker of the same cluster.
-fn behind(copies: &[MetadataCopy]) -> BTreeSet<u32> {
-    let behind = |((me, own), (id, other)): ((u32, &CopyState), (u32, &CopyState))| {
-        if is_apart(own, other) || own.applied == other.applied {
-            return None;
-        }
-        Some(if own.applied < other.applied { me } else { id })
-    };
-    pairs(copies).filter_map(behind).collect()
+fn lagging(copies: &[MetadataCopy]) -> BTreeSet<u32> {
+    let lagging_broker =
+        |((local_id, local), (id, other)): ((u32, &CopyState), (u32, &CopyState))| {
+            if is_different_cluster(local, other) || local.applied == other.applied {
+                return None;
+            }
+            Some(if local.applied < other.applied {
+                local_id
+            } else {
+                id
+            })
+        };
+    pairs(copies).filter_map(lagging_broker).collect()
 }
 
 /// Describes the problems with the copies, most severe first.
 pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
     let mut problems = Vec::new();
-    for ((me, own), (id, other)) in pairs(copies) {
-        if is_apart(own, other) {
-            problems.push(apart(me, own, id, other));
-        } else if own.applied == other.applied && own.fingerprint != other.fingerprint {
+    for ((local_id, local), (id, other)) in pairs(copies) {
+        if is_different_cluster(local, other) {
+            problems.push(different_cluster_message(local_id, local, id, other));
+        } else if local.applied == other.applied && local.fingerprint != other.fingerprint {
             problems.push(format!(
-                "brokers {me} and {id} have different metadata, although both have applied up to \
+                "brokers {local_id} and {id} have different metadata, although both have applied up to \
                  record {}: {} topics and {}. Two clusters were created with the same id and \
                  have mixed. Run `millctl topic list` against both, stop the broker that lacks \
                  topics, move its data directory away, and start it again",
-                own.applied, own.topics, other.topics
+                local.applied, local.topics, other.topics
             ));
         }
     }
-    for id in behind(copies) {
+    for id in lagging(copies) {
         problems.push(format!(
             "broker {id} lags behind the metadata log: its responses may be out of date"
         ));
@@ -101,18 +106,23 @@ pub(super) fn problems(copies: &[MetadataCopy]) -> Vec<String> {
     problems
 }
 
-fn apart(me: u32, own: &CopyState, id: u32, other: &CopyState) -> String {
-    let what = format!(
+fn different_cluster_message(
+    local_id: u32,
+    local: &CopyState,
+    id: u32,
+    other: &CopyState,
+) -> String {
+    let message = format!(
         "broker {id} has this cluster's id but belongs to another cluster, which was created \
-         separately from broker {me}. The clusters stay isolated, and no data is lost"
+         separately from broker {local_id}. The clusters stay isolated, and no data is lost"
     );
-    let is_sure = own.has_leader && other.has_leader;
-    let (stays, goes) = match (own.topics, other.topics) {
-        (0, 1..) if is_sure => (id, me),
-        (_, 0) if is_sure => (me, id),
+    let is_sure = local.has_leader && other.has_leader;
+    let (to_keep, to_remove) = match (local.topics, other.topics) {
+        (0, 1..) if is_sure => (id, local_id),
+        (_, 0) if is_sure => (local_id, id),
         _ => {
             return format!(
-                "{what}. Decide which cluster to keep. Then stop the brokers of the other one, \
+                "{message}. Decide which cluster to keep. Then stop the brokers of the other one, \
                  move their data directories away, keep those until their data is no longer \
                  needed, and start the brokers with controller.quorum.voters set to a broker of \
                  the remaining cluster"
@@ -120,8 +130,8 @@ fn apart(me: u32, own: &CopyState, id: u32, other: &CopyState) -> String {
         }
     };
     format!(
-        "{what}. The cluster of broker {goes} has no topics: stop its brokers, move their data \
-         directories away, and start them with only controller.quorum.voters = {stays}@HOST:PORT"
+        "{message}. The cluster of broker {to_remove} has no topics: stop its brokers, move their data \
+         directories away, and start them with only controller.quorum.voters = {to_keep}@HOST:PORT"
     )
 }
 
@@ -148,26 +158,29 @@ mod tests {
 
     #[test]
     fn matching_copies_report_no_problem() {
-        let away = MetadataCopy {
+        let unreachable = MetadataCopy {
             broker: BrokerId(3),
             state: None,
         };
-        let copies = [copy(1, "a", 7, 5), copy(2, "a", 7, 5), away];
+        let copies = [copy(1, "a", 7, 5), copy(2, "a", 7, 5), unreachable];
         assert!(problems(&copies).is_empty());
         assert!(problems(&[]).is_empty());
     }
 
     #[test]
     fn differences_are_reported() {
-        let apart = problems(&[copy(0, "a", 7, 5), copy(1, "b", 9, 6)]);
-        assert_eq!(apart.len(), 1, "{apart:?}");
+        let split = problems(&[copy(0, "a", 7, 5), copy(1, "b", 9, 6)]);
+        assert_eq!(split.len(), 1, "{split:?}");
         assert!(
-            apart[0].contains("The cluster of broker 0 has no topics"),
-            "{apart:?}"
+            split[0].contains("The cluster of broker 0 has no topics"),
+            "{split:?}"
         );
         let mixed = problems(&[copy(1, "", 7, 5), copy(2, "", 7, 6)]);
         assert!(mixed[0].contains("different metadata"), "{mixed:?}");
-        let late = problems(&[copy(1, "a", 9, 5), copy(2, "a", 7, 6)]);
-        assert!(late[0].contains("broker 2 lags"), "{late:?}");
+        let lag_problems = problems(&[copy(1, "a", 9, 5), copy(2, "a", 7, 6)]);
+        assert!(
+            lag_problems[0].contains("broker 2 lags"),
+            "{lag_problems:?}"
+        );
     }
 }

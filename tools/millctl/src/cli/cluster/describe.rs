@@ -63,25 +63,25 @@ impl From<PartitionCounts> for Partitions {
 }
 
 pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure> {
-    let found = client.describe_cluster().await;
-    let found = found.map_err(|error| failure(&error))?;
-    output.result(&described(found), text)
+    let cluster = client.describe_cluster().await;
+    let cluster = cluster.map_err(|error| failure(&error))?;
+    output.result(&summarize(cluster), text)
 }
 
-fn described(found: ClusterDescription) -> Described {
-    let members = found.quorum.iter().map(|member| Member {
+fn summarize(cluster: ClusterDescription) -> Described {
+    let members = cluster.quorum.iter().map(|member| Member {
         id: member.broker.0,
         votes: member.votes,
         lag: member.lag,
     });
     Described {
-        cluster_id: found.cluster_id,
-        controller: found.controller.map(|id| id.0),
-        term: found.term,
-        feature_level: found.feature_level,
+        cluster_id: cluster.cluster_id,
+        controller: cluster.controller.map(|id| id.0),
+        term: cluster.term,
+        feature_level: cluster.feature_level,
         quorum: members.collect(),
-        brokers: found.brokers.into_iter().map(broker).collect(),
-        partitions: found.partitions.into(),
+        brokers: cluster.brokers.into_iter().map(broker).collect(),
+        partitions: cluster.partitions.into(),
     }
 }
 

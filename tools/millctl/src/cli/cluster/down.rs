@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use crate::cluster::local::LocalCluster;
-use crate::cluster::process::{gone, running, terminate};
+use crate::cluster::process::{running, terminate, wait_for_exit};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Down {
@@ -39,7 +39,9 @@ pub(super) async fn run(down: &Down, output: &Output) -> Result<(), Failure> {
         }
     }
     for broker in &stopped {
-        gone(&cluster, broker.id, broker.pid).await.map_err(other)?;
+        wait_for_exit(&cluster, broker.id, broker.pid)
+            .await
+            .map_err(other)?;
     }
     output.result(&stopped, |stopped| match stopped.len() {
         0 => "no broker of this cluster is running".to_owned(),

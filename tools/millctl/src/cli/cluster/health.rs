@@ -19,7 +19,7 @@ use super::super::connect::failure;
 use super::super::exit::{Exit, Failure};
 use super::super::output::Output;
 use super::describe::Partitions;
-use super::{copies, listed};
+use super::{copies, format_ids};
 
 /// Timeout for a broker's report on its logs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,12 +37,13 @@ struct Health {
 }
 
 pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure> {
-    let found = client.describe_cluster().await;
-    let found = found.map_err(|error| failure(&error))?;
+    let cluster = client.describe_cluster().await;
+    let cluster = cluster.map_err(|error| failure(&error))?;
     // A failover is to be reported, not awaited.
     let client = &client.with_retry_timeout(Duration::ZERO);
     let metadata = copies::fetch_states(client).await;
-    let (facts, transactions) = tokio::join!(facts(client, &found), transactions(client, &found));
+    let (facts, transactions) =
+        tokio::join!(snapshot(client, &cluster), transactions(client, &cluster));
     let mut findings = facts.findings();
     findings.extend(transactions);
     let unhealthy = [Level::Failure, Level::Degraded];
@@ -52,19 +53,19 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
         texts(causes, &unhealthy),
         copies::problems(&metadata),
         texts(others, &unhealthy),
-        partitions(&found.troubled, found.partitions),
+        partitions(&cluster.troubled, cluster.partitions),
     ]
     .concat();
     let mut notes = texts(&findings, &[Level::Note]);
-    let reassigning = found.partitions.reassigning;
+    let reassigning = cluster.partitions.reassigning;
     notes.extend((reassigning > 0).then(|| format!("reassignments in progress: {reassigning}")));
     let health = Health {
         healthy: problems.is_empty(),
         problems,
         warnings: texts(&findings, &[Level::Warning]),
         notes,
-        partitions: found.partitions.into(),
-        metadata: copies::shown(&metadata),
+        partitions: cluster.partitions.into(),
+        metadata: copies::summaries(&metadata),
     };
     output.result(&health, |h| {
         let mut lines = match h.healthy {
@@ -92,19 +93,19 @@ fn texts(findings: &[Finding], levels: &[Level]) -> Vec<String> {
     selected.map(text).collect()
 }
 
-async fn facts(client: &Client, found: &ClusterDescription) -> ClusterSnapshot {
-    let voters = found.quorum.iter().filter(|it| it.votes);
-    let members = found.brokers.iter().map(|it| Member {
+async fn snapshot(client: &Client, cluster: &ClusterDescription) -> ClusterSnapshot {
+    let voters = cluster.quorum.iter().filter(|it| it.votes);
+    let members = cluster.brokers.iter().map(|it| Member {
         id: it.info.id,
         mode: it.mode,
         replicas: it.replicas,
     });
     ClusterSnapshot {
-        responder: found.broker,
-        controller: found.controller,
+        responder: cluster.broker,
+        controller: cluster.controller,
         voters: voters.map(|it| it.broker).collect(),
         members: members.collect(),
-        reports: reports(client, found, "/troubles?format=json").await,
+        reports: reports(client, cluster, "/troubles?format=json").await,
         single_replicas: single_replicas(client).await,
     }
 }
@@ -114,8 +115,8 @@ async fn single_replicas(client: &Client) -> Option<SingleReplicas> {
     serde_json::from_str(&client.observe("/single-replicas").await.ok()?).ok()?
 }
 
-async fn transactions(client: &Client, found: &ClusterDescription) -> Option<Finding> {
-    let reports = reports::<HeldBackDocument>(client, found, "/held-back?format=json").await;
+async fn transactions(client: &Client, cluster: &ClusterDescription) -> Option<Finding> {
+    let reports = reports::<HeldBackDocument>(client, cluster, "/held-back?format=json").await;
     let is_complete = |it: &HeldBackDocument| it.total == it.partitions.len() as u64;
     let coverage = match reports
         .values()
@@ -126,20 +127,20 @@ async fn transactions(client: &Client, found: &ClusterDescription) -> Option<Fin
     };
     let blocked = reports.into_values().flatten().flat_map(|it| it.partitions);
     let now_ms = i64::try_from(UNIX_EPOCH.elapsed().ok()?.as_millis()).ok()?;
-    Some(LongTransactions::among(blocked.collect(), now_ms)?.finding(None, coverage))
+    Some(LongTransactions::select(blocked.collect(), now_ms)?.finding(None, coverage))
 }
 
 /// Requests a page from all running brokers concurrently. Omits those whose release lacks it.
 async fn reports<T: DeserializeOwned>(
     client: &Client,
-    found: &ClusterDescription,
+    cluster: &ClusterDescription,
     path: &'static str,
 ) -> BTreeMap<BrokerId, Result<T, String>> {
     let mut requests = JoinSet::new();
-    for broker in &found.brokers {
+    for broker in &cluster.brokers {
         let (client, id) = (client.clone(), broker.info.id);
         // The responding broker describes itself as fenced while its metadata is outdated.
-        if broker.mode != BrokerMode::Fenced || id == found.broker {
+        if broker.mode != BrokerMode::Fenced || id == cluster.broker {
             requests.spawn(async move {
                 (
                     id,
@@ -148,13 +149,13 @@ async fn reports<T: DeserializeOwned>(
             });
         }
     }
-    let late = ClientError::TimedOut {
+    let timed_out = ClientError::TimedOut {
         what: "the request",
         after: RESPONSE_TIMEOUT,
     };
     let responses = requests.join_all().await.into_iter();
     responses
-        .filter_map(|(id, it)| Some((id, parse(it.unwrap_or_else(|_| Err(late.clone())))?)))
+        .filter_map(|(id, it)| Some((id, parse(it.unwrap_or_else(|_| Err(timed_out.clone())))?)))
         .collect()
 }
 
@@ -166,22 +167,22 @@ fn parse<T: DeserializeOwned>(response: Result<String, ClientError>) -> Option<R
     }
 }
 
-fn partitions(named: &[TroubledPartition], counts: PartitionCounts) -> Vec<String> {
-    let all = counts
+fn partitions(listed: &[TroubledPartition], counts: PartitionCounts) -> Vec<String> {
+    let total = counts
         .leaderless
         .max(counts.under_min_in_sync)
         .max(counts.under_replicated);
-    let more = (all as usize).saturating_sub(named.len());
-    let more = (more > 0).then(|| format!("and {more} more partitions"));
-    named.iter().map(format_warning).chain(more).collect()
+    let unlisted = (total as usize).saturating_sub(listed.len());
+    let unlisted = (unlisted > 0).then(|| format!("and {unlisted} more partitions"));
+    listed.iter().map(format_warning).chain(unlisted).collect()
 }
 
 fn format_warning(partition: &TroubledPartition) -> String {
     let ids = |brokers: &[BrokerId]| {
         let ids: Vec<u32> = brokers.iter().map(|id| id.0).collect();
-        listed(&ids)
+        format_ids(&ids)
     };
-    let what = match partition.trouble {
+    let problem = match partition.trouble {
         Trouble::Leaderless => "has no leader",
         Trouble::UnderMinInSync => "has fewer in-sync replicas than min.insync.replicas",
         Trouble::UnderReplicated => "is under-replicated",
@@ -190,7 +191,7 @@ fn format_warning(partition: &TroubledPartition) -> String {
         [] => "none",
         brokers => &ids(brokers),
     };
-    let way_out = match partition.trouble {
+    let advice = match partition.trouble {
         Trouble::Leaderless => {
             "; no running replica is known to have all records: start the brokers of these \
              replicas and repair their disks, or accept data loss by setting \
@@ -199,7 +200,7 @@ fn format_warning(partition: &TroubledPartition) -> String {
         Trouble::UnderMinInSync | Trouble::UnderReplicated => "",
     };
     format!(
-        "{}-{} {what}: replicas {}, in sync {in_sync}{way_out}",
+        "{}-{} {problem}: replicas {}, in sync {in_sync}{advice}",
         partition.topic,
         partition.partition,
         ids(&partition.replicas),
@@ -233,7 +234,7 @@ mod tests {
             under_replicated: 3,
             ..PartitionCounts::default()
         };
-        let named = TroubledPartition {
+        let listed = TroubledPartition {
             topic: "orders".into(),
             partition: PartitionId(2),
             leader: Some(BrokerId(1)),
@@ -242,7 +243,7 @@ mod tests {
             trouble: Trouble::UnderReplicated,
         };
         assert_eq!(
-            partitions(&[named], counts),
+            partitions(&[listed], counts),
             [
                 "orders-2 is under-replicated: replicas 1,2, in sync 1",
                 "and 2 more partitions"

@@ -147,7 +147,7 @@ pub(super) async fn run(
 }
 
 /// Formats broker ids as Kafka's tools do.
-pub(super) fn listed(ids: &[u32]) -> String {
+pub(super) fn format_ids(ids: &[u32]) -> String {
     let ids: Vec<String> = ids.iter().map(u32::to_string).collect();
     ids.join(",")
 }

@@ -22,7 +22,7 @@ use crate::cluster::process::{NodeProcess, find_installed, running};
 const ENVIRONMENT: &str = "env";
 
 /// Interval for checking whether a broker has exited.
-const WATCH: Duration = Duration::from_millis(200);
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Up {
@@ -76,14 +76,14 @@ impl Broker {
 }
 
 pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
-    let mut ends = StopSignals::listen().map_err(other)?;
+    let mut signals = StopSignals::listen().map_err(other_failure)?;
     let ports = match up.usual_ports {
-        true => Ports::Usual,
+        true => Ports::Standard,
         false => Ports::Free,
     };
     let cluster =
-        LocalCluster::open_or_create(&up.dir, up.nodes, &up.racks, ports).map_err(other)?;
-    let bin = find_installed().map_err(other)?;
+        LocalCluster::open_or_create(&up.dir, up.nodes, &up.racks, ports).map_err(other_failure)?;
+    let bin = find_installed().map_err(other_failure)?;
     let mut nodes = Nodes(Vec::new());
     let mut brokers = Vec::new();
     for node in cluster.nodes() {
@@ -91,7 +91,7 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
             Some(pid) => brokers.push(Broker::running(node, pid)),
             None => nodes
                 .0
-                .push(NodeProcess::start(&bin, &cluster, node).map_err(other)?),
+                .push(NodeProcess::start(&bin, &cluster, node).map_err(other_failure)?),
         }
     }
     // With `--detach`, running brokers are just listed again. A foreground run cannot take them
@@ -103,13 +103,13 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
     }
     // Wait after starting all of them, because a broker serves only once a majority has connected.
     let started = tokio::select! {
-        brokers = nodes.ready() => brokers.map_err(other)?,
-        () = ends.next() => return Err(Failure::interrupted()),
+        brokers = nodes.ready() => brokers.map_err(other_failure)?,
+        () = signals.next() => return Err(Failure::interrupted()),
     };
     brokers.extend(started);
     brokers.sort_unstable_by_key(|broker| broker.id);
     let environment = up.dir.join(ENVIRONMENT);
-    std::fs::write(&environment, variables(&brokers)).map_err(other)?;
+    std::fs::write(&environment, variables(&brokers)).map_err(other_failure)?;
     output.result(&brokers, |brokers| text(brokers, &environment))?;
     if up.detach {
         nodes.leave();
@@ -120,15 +120,15 @@ pub(super) async fn run(up: &Up, output: &Output) -> Result<(), Failure> {
         cluster.id(),
         up.dir.display()
     ));
-    nodes.watch(&mut ends).await;
+    nodes.watch(&mut signals).await;
     note("stopping; press Ctrl-C again to kill the brokers");
     tokio::select! {
-        stopped = nodes.stop() => stopped.map_err(other),
-        () = ends.next() => Err(Failure::interrupted()),
+        stopped = nodes.stop() => stopped.map_err(other_failure),
+        () = signals.next() => Err(Failure::interrupted()),
     }
 }
 
-fn other(error: io::Error) -> Failure {
+fn other_failure(error: io::Error) -> Failure {
     Failure::new(Exit::Other, error.to_string())
 }
 
@@ -181,13 +181,13 @@ async fn joined(id: u32, http: SocketAddr) -> io::Result<()> {
             }
         }
     };
-    let late = |_| {
+    let timed_out = |_| {
         let message = format!("broker {id} has not joined its cluster after {JOIN_TIMEOUT:?}");
         io::Error::new(io::ErrorKind::TimedOut, message)
     };
     tokio::time::timeout(JOIN_TIMEOUT, joined)
         .await
-        .map_err(late)
+        .map_err(timed_out)
 }
 
 async fn is_ready(http: SocketAddr) -> io::Result<bool> {
@@ -233,7 +233,7 @@ impl Nodes {
 
     /// Waits for a signal, and reports brokers that exit in the meantime. The remaining brokers
     /// keep running.
-    async fn watch(&mut self, ends: &mut StopSignals) {
+    async fn watch(&mut self, signals: &mut StopSignals) {
         while !self.0.is_empty() {
             self.0.retain_mut(|node| match node.ended() {
                 Ok(None) => true,
@@ -250,8 +250,8 @@ impl Nodes {
                 }
             });
             tokio::select! {
-                () = ends.next() => return,
-                () = tokio::time::sleep(WATCH) => {}
+                () = signals.next() => return,
+                () = tokio::time::sleep(WATCH_INTERVAL) => {}
             }
         }
     }

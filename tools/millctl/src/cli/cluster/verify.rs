@@ -73,18 +73,18 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), Failure>
 
 /// Starts a pass on each broker, and waits until all have ended.
 async fn scrub(client: &Client, brokers: &[BrokerId]) -> Result<Vec<BrokerReport>, Failure> {
-    let (mut start, mut shown_at) = (true, Instant::now());
+    let (mut start, mut printed_at) = (true, Instant::now());
     loop {
-        let mut all = Vec::new();
+        let mut statuses = Vec::new();
         for &broker in brokers {
-            all.push(
+            statuses.push(
                 client
                     .scrub_at(broker, start)
                     .await
                     .map_err(|it| failure(&it))?,
             );
         }
-        if !all.iter().any(|it| it.is_running) {
+        if !statuses.iter().any(|it| it.is_running) {
             let report = |(broker, it): (&BrokerId, ScrubProgress)| BrokerReport {
                 broker: broker.0,
                 logs: it.finished,
@@ -92,17 +92,17 @@ async fn scrub(client: &Client, brokers: &[BrokerId]) -> Result<Vec<BrokerReport
                 repaired: it.repaired,
                 damaged: it.damaged,
             };
-            return Ok(brokers.iter().zip(all).map(report).collect());
+            return Ok(brokers.iter().zip(statuses).map(report).collect());
         }
-        if shown_at.elapsed() >= PROGRESS_INTERVAL {
-            let sum = |field: fn(&ScrubProgress) -> u64| all.iter().map(field).sum::<u64>();
+        if printed_at.elapsed() >= PROGRESS_INTERVAL {
+            let sum = |field: fn(&ScrubProgress) -> u64| statuses.iter().map(field).sum::<u64>();
             note(&format!(
                 "{} of {} logs, {} MiB",
                 sum(|it| it.finished),
                 sum(|it| it.logs),
                 sum(|it| it.bytes) >> 20
             ));
-            shown_at = Instant::now();
+            printed_at = Instant::now();
         }
         start = false;
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -31,10 +31,10 @@ struct Member {
 pub(super) async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
     let status = client.describe_voters().await;
     let status = status.map_err(|error| failure(&error))?;
-    output.result(&shown(&status), text)
+    output.result(&summarize(&status), text)
 }
 
-fn shown(status: &QuorumStanding) -> Voters {
+fn summarize(status: &QuorumStanding) -> Voters {
     let member = |it: &MemberStanding| Member {
         id: it.broker.0,
         votes: it.votes,
@@ -136,8 +136,8 @@ mod tests {
                 member(3, false, 10, false),
             ],
         };
-        let shown = text(&shown(&status));
-        let lines: Vec<Vec<&str>> = shown
+        let output = text(&summarize(&status));
+        let lines: Vec<Vec<&str>> = output
             .lines()
             .map(|line| line.split_whitespace().collect())
             .collect();

@@ -83,17 +83,17 @@ pub(super) async fn run(
         true => share_rows(client, &group.group).await?,
         false => rows(client, &group).await?,
     };
-    let described = Described::of(group, offsets);
-    let all = !(describe.members || describe.offsets || describe.state);
+    let described = Described::new(group, offsets);
+    let should_show_all = !(describe.members || describe.offsets || describe.state);
     output.result(&described, |described| {
         let mut parts = Vec::new();
-        if describe.state || all {
+        if describe.state || should_show_all {
             parts.push(state(described));
         }
         if describe.members {
             parts.push(members(&described.members));
         }
-        if (describe.offsets || all) && !described.offsets.is_empty() {
+        if (describe.offsets || should_show_all) && !described.offsets.is_empty() {
             parts.push(lags(&described.offsets));
         }
         parts.join("\n")
@@ -103,15 +103,15 @@ pub(super) async fn run(
 /// Returns a row for each partition that has a committed offset or is assigned.
 async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failure> {
     let committed = offsets::committed(client, &group.group).await?;
-    let readers = readers(&group.members);
+    let readers = owners(&group.members);
     let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys()).collect();
     let topics =
         offsets::topics(client, partitions.iter().map(|(topic, _)| topic.as_str())).await?;
     let mut rows = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        let ends = offsets::ends(client, &topics, partition).await?;
+        let bounds = offsets::bounds(client, &topics, partition).await?;
         let committed = committed.get(partition).map(|offset| offset.0);
-        let high_watermark = ends.map(|ends| ends.high_watermark.0);
+        let high_watermark = bounds.map(|bounds| bounds.high_watermark.0);
         let lag = high_watermark.zip(committed);
         let reader = readers.get(partition);
         rows.push(Row {
@@ -129,18 +129,18 @@ async fn rows(client: &Client, group: &DescribedGroup) -> Result<Vec<Row>, Failu
 }
 
 /// Maps each assigned partition to its member.
-fn readers(members: &[DescribedMember]) -> BTreeMap<TopicPartition, &DescribedMember> {
-    let places = |member: &DescribedMember| -> Vec<TopicPartition> {
-        let of_topic = |of: &TopicPartitions| -> Vec<TopicPartition> {
-            let partitions = of.partitions.iter();
-            partitions.map(|&one| (of.topic.clone(), one)).collect()
+fn owners(members: &[DescribedMember]) -> BTreeMap<TopicPartition, &DescribedMember> {
+    let assigned_partitions = |member: &DescribedMember| -> Vec<TopicPartition> {
+        let of_topic = |topic: &TopicPartitions| -> Vec<TopicPartition> {
+            let partitions = topic.partitions.iter();
+            partitions.map(|&one| (topic.topic.clone(), one)).collect()
         };
         member.current.iter().flat_map(of_topic).collect()
     };
     members
         .iter()
         .flat_map(|member| {
-            places(member)
+            assigned_partitions(member)
                 .into_iter()
                 .map(move |partition| (partition, member))
         })
@@ -170,14 +170,15 @@ async fn share_rows(client: &Client, group: &str) -> Result<Vec<Row>, Failure> {
 }
 
 impl Described {
-    fn of(group: DescribedGroup, offsets: Vec<Row>) -> Self {
-        let assigned = |all: Vec<TopicPartitions>| {
-            let all = all.into_iter();
-            all.map(|of| Assigned {
-                topic: of.topic,
-                partitions: of.partitions,
-            })
-            .collect()
+    fn new(group: DescribedGroup, offsets: Vec<Row>) -> Self {
+        let assigned = |topics: Vec<TopicPartitions>| {
+            let topics = topics.into_iter();
+            topics
+                .map(|topic| Assigned {
+                    topic: topic.topic,
+                    partitions: topic.partitions,
+                })
+                .collect()
         };
         let member = |member: DescribedMember| Member {
             member: member.member,
@@ -235,18 +236,18 @@ fn members(members: &[Member]) -> String {
             or_dash(&member.client_id).to_owned(),
             or_dash(member.instance.as_deref().unwrap_or_default()).to_owned(),
             number_or_dash(member.epoch),
-            list(&member.current),
-            list(&member.target),
+            format_assignment(&member.current),
+            format_assignment(&member.target),
         ]
     });
     headed(&heading, rows)
 }
 
 /// Formats an assignment as `orders:0,3 events:1`.
-fn list(assigned: &[Assigned]) -> String {
-    let of_topic = |of: &Assigned| {
-        let numbers: Vec<_> = of.partitions.iter().map(ToString::to_string).collect();
-        format!("{}:{}", of.topic, numbers.join(","))
+fn format_assignment(assigned: &[Assigned]) -> String {
+    let of_topic = |topic: &Assigned| {
+        let numbers: Vec<_> = topic.partitions.iter().map(ToString::to_string).collect();
+        format!("{}:{}", topic.topic, numbers.join(","))
     };
     let topics: Vec<_> = assigned.iter().map(of_topic).collect();
     or_dash(&topics.join(" ")).to_owned()

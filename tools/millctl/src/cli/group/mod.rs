@@ -77,7 +77,7 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
         protocol: String,
     }
 
-    let is_wanted = |group: &ListedGroup| {
+    let matches_filter = |group: &ListedGroup| {
         let mut states = list.states.iter();
         list.states.is_empty() || states.any(|state| state.eq_ignore_ascii_case(&group.state))
     };
@@ -85,7 +85,7 @@ async fn run_list(client: &Client, list: &List, output: &Output) -> Result<(), F
     let groups: Vec<Listed> = listed
         .map_err(|error| failure(&error))?
         .into_iter()
-        .filter(is_wanted)
+        .filter(matches_filter)
         .map(|group| Listed {
             group: group.group,
             state: group.state,
@@ -173,7 +173,7 @@ async fn run_delete_offsets(
         .iter()
         .zip(&codes)
         .filter(|(_, code)| **code != ErrorCode::None);
-    all_done(
+    ensure_no_rejections(
         rejected.map(|(row, code)| (row.topic.as_str(), row.partition, *code)),
         "forgotten",
     )?;
@@ -184,7 +184,7 @@ async fn run_delete_offsets(
 }
 
 /// Fails with a list of the rejected partitions, if there are any.
-fn all_done<'a>(
+fn ensure_no_rejections<'a>(
     rejected: impl Iterator<Item = (&'a str, u32, ErrorCode)>,
     done: &str,
 ) -> Result<(), Failure> {

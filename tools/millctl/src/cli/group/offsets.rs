@@ -30,8 +30,8 @@ pub(super) async fn committed(
                 ),
             ));
         }
-        if let Some(of) = offset.committed {
-            committed.insert((offset.topic, offset.partition), of.offset);
+        if let Some(commit) = offset.committed {
+            committed.insert((offset.topic, offset.partition), commit.offset);
         }
     }
     Ok(committed)
@@ -55,7 +55,7 @@ pub(super) async fn topics<'a>(
 
 /// Returns a partition's offsets, or `None` if it does not exist, for example because its topic was
 /// deleted.
-pub(super) async fn ends(
+pub(super) async fn bounds(
     client: &Client,
     topics: &HashMap<String, Topic>,
     (topic, partition): &TopicPartition,
@@ -69,7 +69,7 @@ pub(super) async fn ends(
     let log = log_of(topic, *partition);
     match client.describe_partition(log).await {
         Ok(state) => Ok(Some(state)),
-        Err(error) if is_gone(error.code()) => Ok(None),
+        Err(error) if is_missing(error.code()) => Ok(None),
         Err(error) => Err(failure(&error)),
     }
 }
@@ -82,7 +82,7 @@ pub(super) fn log_of(topic: &Topic, partition: u32) -> LogId {
     }
 }
 
-fn is_gone(code: ErrorCode) -> bool {
+fn is_missing(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::offsets::{self, TopicPartition};
 use super::scope::{Scope, parse_scope};
-use super::{all_done, headed, number_or_dash};
+use super::{ensure_no_rejections, headed, number_or_dash};
 use crate::cli::connect::{failure, unknown_topic};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, note};
@@ -81,8 +81,8 @@ pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Resu
     let partitions = selected_partitions(client, reset, &committed).await?;
     let mut rows = Vec::with_capacity(partitions.0.len());
     for partition in partitions.0 {
-        let ends = offsets::ends(client, &partitions.1, &partition).await?;
-        let Some(ends) = ends else {
+        let bounds = offsets::bounds(client, &partitions.1, &partition).await?;
+        let Some(bounds) = bounds else {
             return Err(unknown_topic(&partition.0));
         };
         let old = committed.get(&partition).copied();
@@ -90,7 +90,7 @@ pub(super) async fn run(client: &Client, reset: &Reset, output: &Output) -> Resu
             client,
             &reset.to,
             &partitions.1[&partition.0],
-            ends,
+            bounds,
             old,
             &partition,
         )
@@ -168,8 +168,8 @@ async fn selected_partitions(
     for scope in &reset.which.topics {
         let topic = topics.get(&scope.topic);
         let topic = topic.ok_or_else(|| unknown_topic(&scope.topic))?;
-        let all = || (0..topic.partitions()).collect();
-        for partition in scope.partitions.clone().unwrap_or_else(all) {
+        let all_partitions = || (0..topic.partitions()).collect();
+        for partition in scope.partitions.clone().unwrap_or_else(all_partitions) {
             crate::cli::topic::log_of(topic, partition)?;
             partitions.push((scope.topic.clone(), partition));
         }
@@ -184,34 +184,34 @@ async fn target(
     client: &Client,
     to: &ResetTarget,
     topic: &Topic,
-    ends: PartitionState,
+    bounds: PartitionState,
     committed: Option<Offset>,
     (name, partition): &TopicPartition,
 ) -> Result<Offset, Failure> {
-    let within = |offset: u64| Offset(offset.clamp(ends.log_start.0, ends.high_watermark.0));
+    let clamp = |offset: u64| Offset(offset.clamp(bounds.log_start.0, bounds.high_watermark.0));
     if to.to_earliest {
-        return Ok(ends.log_start);
+        return Ok(bounds.log_start);
     }
     if let Some(offset) = to.to_offset {
-        return Ok(within(offset));
+        return Ok(clamp(offset));
     }
-    if let Some(by) = to.shift_by {
+    if let Some(shift) = to.shift_by {
         let Some(from) = committed else {
             return Err(Failure::not_found(format!(
                 "partition {partition} of {name} has no committed offset to shift"
             )));
         };
-        return Ok(within(from.0.saturating_add_signed(by)));
+        return Ok(clamp(from.0.saturating_add_signed(shift)));
     }
     let since = match (to.to_datetime, to.by_duration) {
         (Some(time), _) => time,
         (None, Some(ago)) => Timestamp(now_ms().saturating_sub(ago).max(0)),
         // The only remaining option is `--to-latest`.
-        (None, None) => return Ok(ends.high_watermark),
+        (None, None) => return Ok(bounds.high_watermark),
     };
     let log = offsets::log_of(topic, *partition);
     let found = client.list_offset(log, OffsetSpec::Timestamp(since)).await;
-    Ok(within(found.map_err(|error| failure(&error))?.offset.0))
+    Ok(clamp(found.map_err(|error| failure(&error))?.offset.0))
 }
 
 async fn commit(client: &Client, group: &str, rows: &[Row]) -> Result<(), Failure> {
@@ -231,7 +231,7 @@ async fn commit(client: &Client, group: &str, rows: &[Row]) -> Result<(), Failur
         .iter()
         .zip(&codes)
         .filter(|(_, code)| **code != ErrorCode::None);
-    all_done(
+    ensure_no_rejections(
         rejected.map(|(row, code)| (row.topic.as_str(), row.partition, *code)),
         "reset",
     )

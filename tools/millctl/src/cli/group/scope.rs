@@ -13,8 +13,8 @@ pub(in crate::cli) struct Scope {
 impl Scope {
     /// Returns whether the scope includes this partition.
     pub(in crate::cli) fn has(&self, topic: &str, partition: u32) -> bool {
-        let among = |partitions: &Vec<u32>| partitions.contains(&partition);
-        self.topic == topic && self.partitions.as_ref().is_none_or(among)
+        let has_partition = |partitions: &Vec<u32>| partitions.contains(&partition);
+        self.topic == topic && self.partitions.as_ref().is_none_or(has_partition)
     }
 }
 
@@ -62,14 +62,14 @@ mod tests {
 
     #[test]
     fn topics_and_partitions_round_trip() {
-        let all = parse_scope("orders").unwrap();
-        assert!(all.has("orders", 9) && !all.has("other", 9));
-        assert_eq!(all.to_string(), "topic 'orders'");
-        let some = parse_scope("orders:0,3").unwrap();
-        assert!(some.has("orders", 3) && !some.has("orders", 1));
-        assert_eq!(some.to_string(), "partition 0, 3 of topic 'orders'");
-        for wrong in ["", ":1", "orders:", "orders:1,", "orders:-1", "orders:a"] {
-            assert!(parse_scope(wrong).is_err(), "{wrong}");
+        let whole_topic = parse_scope("orders").unwrap();
+        assert!(whole_topic.has("orders", 9) && !whole_topic.has("other", 9));
+        assert_eq!(whole_topic.to_string(), "topic 'orders'");
+        let subset = parse_scope("orders:0,3").unwrap();
+        assert!(subset.has("orders", 3) && !subset.has("orders", 1));
+        assert_eq!(subset.to_string(), "partition 0, 3 of topic 'orders'");
+        for invalid in ["", ":1", "orders:", "orders:1,", "orders:-1", "orders:a"] {
+            assert!(parse_scope(invalid).is_err(), "{invalid}");
         }
     }
 }

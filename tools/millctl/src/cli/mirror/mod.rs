@@ -144,19 +144,19 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), Failure> {
     let mirror = |target| Mirror { client, target };
-    let named = |name| mirror(Target { name, topics: None });
+    let by_name = |name| mirror(Target { name, topics: None });
     match command {
         MirrorCommand::Create(arguments) if arguments.topics.is_empty() => Err(Failure::new(
             Exit::Usage,
             "--topics is required; `--topics '.*'` selects all topics",
         )),
         MirrorCommand::Create(arguments) => {
-            named(arguments.name.clone())
+            by_name(arguments.name.clone())
                 .define(arguments, false, output)
                 .await
         }
         MirrorCommand::Add(arguments) => {
-            named(arguments.name.clone())
+            by_name(arguments.name.clone())
                 .define(arguments, true, output)
                 .await
         }
@@ -168,16 +168,16 @@ pub(super) async fn run(
             output.result(&status, report::status)
         }
         MirrorCommand::Status { name: None, .. } => {
-            let mut all = Vec::new();
-            for name in named(String::new())
+            let mut statuses = Vec::new();
+            for name in by_name(String::new())
                 .send::<Vec<String>>(MirrorAction::List)
                 .await?
             {
-                all.push(named(name).progress().await?);
+                statuses.push(by_name(name).progress().await?);
             }
-            output.result(&all, |all| match all.is_empty() {
+            output.result(&statuses, |statuses| match statuses.is_empty() {
                 true => "no mirrors\n".to_owned(),
-                false => Vec::from_iter(all.iter().map(report::status)).join("\n"),
+                false => Vec::from_iter(statuses.iter().map(report::status)).join("\n"),
             })
         }
         MirrorCommand::Verify(target) => mirror(target).verify(output).await,
@@ -198,9 +198,13 @@ pub(super) async fn run(
         } => mirror(target).sync_groups(groups, wait, output).await,
         MirrorCommand::Promote {
             change,
-            still,
+            still: quiet_period,
             wait,
-        } if change.yes => mirror(change.target).promote(still, wait, output).await,
+        } if change.yes => {
+            mirror(change.target)
+                .promote(quiet_period, wait, output)
+                .await
+        }
         MirrorCommand::Failover(change) if change.yes => {
             mirror(change.target).fail_over(output).await
         }
@@ -223,7 +227,9 @@ pub(super) async fn run(
             mirror(change.target).preview(effect, output).await
         }
         MirrorCommand::Delete { name } => {
-            named(name.clone()).send::<()>(MirrorAction::Delete).await?;
+            by_name(name.clone())
+                .send::<()>(MirrorAction::Delete)
+                .await?;
             output.result(&serde_json::json!({ "mirror": name }), |_| {
                 format!("deleted mirror {name}\n")
             })
@@ -235,7 +241,7 @@ impl Mirror<'_> {
     async fn define(
         &self,
         arguments: DefineArguments,
-        adds: bool,
+        is_adding: bool,
         output: &Output,
     ) -> Result<(), Failure> {
         let selection = Selection {
@@ -250,7 +256,7 @@ impl Mirror<'_> {
         let plan: MirrorPlan = self
             .send(MirrorAction::Define {
                 selection,
-                adds,
+                adds: is_adding,
                 adopts,
                 dry_run,
             })

@@ -1,7 +1,7 @@
 //! The text of the mirror commands.
 
 use millrace_console::mirror::{AccessChanges, GroupCopy, MirrorPlan, MirrorStatus, TopicStatus};
-use millrace_console::summaries::counted;
+use millrace_console::summaries::pluralize;
 use millrace_latency::display::{age, size};
 
 use super::waits::TopicVerification;
@@ -19,13 +19,13 @@ pub(super) fn plan(plan: &MirrorPlan) -> String {
     };
     format!(
         "{table}{} with {} and {} ({}), and {}, from cluster {}\n",
-        counted(plan.topic_count as u64, "topic"),
-        counted(plan.total.partitions.into(), "partition"),
-        counted(plan.total.offsets, "offset"),
+        pluralize(plan.topic_count as u64, "topic"),
+        pluralize(plan.total.partitions.into(), "partition"),
+        pluralize(plan.total.offsets, "offset"),
         plan.total
             .bytes
             .map_or("size unknown".to_owned(), |it| size(it as f64)),
-        counted(plan.groups as u64, "group"),
+        pluralize(plan.groups as u64, "group"),
         plan.source_cluster.escape_debug(),
     )
 }
@@ -38,7 +38,7 @@ pub(super) fn status(status: &MirrorStatus) -> String {
             it.partitions.to_string(),
             it.copied.to_string(),
             it.lag.map_or("unknown".to_owned(), |lag| lag.to_string()),
-            time(it.lag_ms),
+            format_duration(it.lag_ms),
         ]
     });
     let mut lines = vec![format!("mirror {}: {}", status.mirror, summary(status))];
@@ -58,7 +58,10 @@ pub(super) fn status(status: &MirrorStatus) -> String {
         .groups_age_ms
         .filter(|_| status.topics.iter().any(is_followed))
     {
-        lines.push(format!("group offsets were copied {} ago", time(ms)));
+        lines.push(format!(
+            "group offsets were copied {} ago",
+            format_duration(ms)
+        ));
     }
     for it in &status.topics {
         let name = &it.topic;
@@ -72,13 +75,13 @@ pub(super) fn status(status: &MirrorStatus) -> String {
                 .map(|problem| format!("{name}: {problem}{others}")),
         );
         if it.lost > 0 {
-            let lost = counted(it.lost, "offset");
+            let lost = pluralize(it.lost, "offset");
             lines.push(format!(
                 "{name}: the source deleted {lost} before they were copied"
             ));
         }
         if it.unverified > 0 {
-            let count = counted(it.unverified.into(), "partition");
+            let count = pluralize(it.unverified.into(), "partition");
             lines.push(format!("{name}: {count} continued without a comparison, because the last batch was deleted or compacted"));
         }
     }
@@ -98,13 +101,13 @@ fn summary(status: &MirrorStatus) -> String {
         Some(0) => "caught up".to_owned(),
         Some(lag) => {
             let percent = (100.0 * copied as f64 / (copied as f64 + lag as f64)).floor();
-            let left = status
+            let time_left = status
                 .time_left_ms
-                .map(|ms| format!(", about {} left", time(ms)));
+                .map(|ms| format!(", about {} left", format_duration(ms)));
             format!(
                 "{percent} % copied, {} behind{}",
-                counted(lag, "offset"),
-                left.unwrap_or_default()
+                pluralize(lag, "offset"),
+                time_left.unwrap_or_default()
             )
         }
     }
@@ -124,7 +127,7 @@ fn is_followed(topic: &TopicStatus) -> bool {
 
 pub(super) fn groups(copies: &[GroupCopy]) -> String {
     let line = |it: &GroupCopy| {
-        let (name, offsets) = (&it.group, counted(it.offsets as u64, "offset"));
+        let (name, offsets) = (&it.group, pluralize(it.offsets as u64, "offset"));
         match (it.offsets, it.kept) {
             (0, _) => {
                 format!("group {name:?} has no offsets in the topics that are being copied\n")
@@ -142,7 +145,7 @@ pub(super) fn access(changes: &AccessChanges) -> String {
     let lines = changes.changes.iter().map(|it| format!("{it}\n"));
     let total = format!(
         "{} in ACLs and quotas\n",
-        counted(changes.count as u64, "difference")
+        pluralize(changes.count as u64, "difference")
     );
     lines.chain([total]).collect()
 }
@@ -168,6 +171,6 @@ pub(super) fn verification(results: &[TopicVerification]) -> String {
     )
 }
 
-pub(super) fn time(ms: u64) -> String {
+pub(super) fn format_duration(ms: u64) -> String {
     age(ms as f64 / 1e3)
 }

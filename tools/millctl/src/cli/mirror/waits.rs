@@ -49,7 +49,7 @@ impl Mirror<'_> {
 
     pub(super) async fn promote(
         &self,
-        still: Duration,
+        quiet_period: Duration,
         wait: Duration,
         output: &Output,
     ) -> Result<(), Failure> {
@@ -59,7 +59,7 @@ impl Mirror<'_> {
         let mut sealing_blocker: Option<String> = None;
         loop {
             let seal_at = unchanged
-                .filter(|(_, since)| since.elapsed() >= still)
+                .filter(|(_, since)| since.elapsed() >= quiet_period)
                 .map(|(ends, _)| ends);
             let promotion: Promotion = self.send(MirrorAction::Promote { seal_at }).await?;
             if promotion.is_sealed {
@@ -73,7 +73,7 @@ impl Mirror<'_> {
                         "group {group:?} is in use in this cluster, and keeps offsets that are behind the source's; its other consumers may repeat or skip records"
                     ));
                 }
-                return self.until_promoted(output).await;
+                return self.wait_until_promoted(output).await;
             }
             let ends = promotion.source_ends;
             unchanged = match unchanged {
@@ -107,7 +107,7 @@ impl Mirror<'_> {
         let before = self.status().await?;
         self.send::<()>(MirrorAction::Failover).await?;
         for topic in &before.topics {
-            let (name, age) = (&topic.topic, report::time(topic.lag_ms));
+            let (name, age) = (&topic.topic, report::format_duration(topic.lag_ms));
             if topic.is_first_copy {
                 note(&format!(
                     "topic {name} may lack records of any age, because its first copy may not have finished"
@@ -118,10 +118,10 @@ impl Mirror<'_> {
                 ));
             }
         }
-        self.until_promoted(output).await
+        self.wait_until_promoted(output).await
     }
 
-    async fn until_promoted(&self, output: &Output) -> Result<(), Failure> {
+    async fn wait_until_promoted(&self, output: &Output) -> Result<(), Failure> {
         let started_at = Instant::now();
         loop {
             let status = self.status().await?;

@@ -74,10 +74,10 @@ impl Logs {
     }
 
     /// Keeps only the log with this name or id.
-    pub(super) fn only(&mut self, name: &str) -> Result<(), Failure> {
-        let is_meant =
+    pub(super) fn select(&mut self, name: &str) -> Result<(), Failure> {
+        let is_match =
             |log: &LogDirectory| log.name.as_deref() == Some(name) || log.id.to_string() == name;
-        self.logs.retain(is_meant);
+        self.logs.retain(is_match);
         match self.logs.is_empty() {
             false => Ok(()),
             true => Err(Failure::not_found(format!(
@@ -193,9 +193,9 @@ mod tests {
         fs::create_dir_all(dir.path().join("metadata/logs").join(LOG)).unwrap();
         fs::create_dir_all(dir.path().join("logs/other")).unwrap();
         assert_eq!(Logs::find(dir.path()).unwrap().logs.len(), 2);
-        let only = Logs::find(&log).unwrap().logs;
-        assert_eq!(only.len(), 1);
-        assert_eq!(only[0].id.to_string(), LOG);
+        let logs = Logs::find(&log).unwrap().logs;
+        assert_eq!(logs.len(), 1);
+        assert_eq!(logs[0].id.to_string(), LOG);
     }
 
     #[test]

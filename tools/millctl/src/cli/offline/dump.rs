@@ -16,7 +16,7 @@ use super::directories::{LogDirectory, Logs};
 use super::inspect;
 
 /// Maximum number of characters of a value in text output.
-const SHOWN_VALUE_LEN: usize = 60;
+const MAX_VALUE_CHARS: usize = 60;
 
 pub(super) fn run(logs: &Logs, records: bool, output: &Output) -> Result<(), Failure> {
     let mut dump = Dump {
@@ -33,7 +33,7 @@ pub(super) fn run(logs: &Logs, records: bool, output: &Output) -> Result<(), Fai
                 None => format!("log {}", log.id),
             });
         }
-        inspect(log, |file, found| dump.visit(log, file, &found))?;
+        inspect(log, |file, finding| dump.visit(log, file, &finding))?;
         if let Some(error) = dump.error.take() {
             return Err(error);
         }
@@ -53,12 +53,12 @@ struct Dump {
 }
 
 impl Dump {
-    fn visit(&mut self, log: &LogDirectory, file: &str, found: &Finding) {
+    fn visit(&mut self, log: &LogDirectory, file: &str, finding: &Finding) {
         if self.error.is_some() {
             return;
         }
         let line = if self.json {
-            let mut line = as_json(found);
+            let mut line = as_json(finding);
             line["log"] = log.id.to_string().into();
             if let Some(name) = &log.name {
                 line["name"] = name.as_str().into();
@@ -66,7 +66,7 @@ impl Dump {
             line["file"] = file.into();
             line.to_string()
         } else {
-            as_text(file, found)
+            as_text(file, finding)
         };
         self.write(&line);
         if let (
@@ -75,7 +75,7 @@ impl Dump {
                 position,
                 item: Item::Frame(frame),
             },
-        ) = (self.records, found)
+        ) = (self.records, finding)
             && let Err(error) = self.print_records(log, file, position.0, frame)
         {
             self.error.get_or_insert(error);
@@ -89,7 +89,7 @@ impl Dump {
         position: u64,
         frame: &FrameSummary,
     ) -> Result<(), Failure> {
-        let other = |what: String| Failure::new(Exit::Other, format!("{file}: {what}"));
+        let other = |message: String| Failure::new(Exit::Other, format!("{file}: {message}"));
         let mut bytes = vec![0; frame.len];
         File::open(log.path.join(file))
             .and_then(|opened| opened.read_exact_at(&mut bytes, position))
@@ -122,8 +122,8 @@ impl Dump {
     }
 }
 
-fn as_text(file: &str, found: &Finding) -> String {
-    match found {
+fn as_text(file: &str, finding: &Finding) -> String {
+    match finding {
         Finding::Start {
             log_start,
             truncate_to: None,
@@ -137,7 +137,7 @@ fn as_text(file: &str, found: &Finding) -> String {
         Finding::Segment { base, file_len } => {
             format!("{file}: {file_len} bytes, first offset {base}")
         }
-        Finding::LeftOver => {
+        Finding::Superseded => {
             format!(
                 "{file}: left over from a compaction; the previous segment contains all of its records"
             )
@@ -215,8 +215,8 @@ fn frame_text(frame: &FrameSummary) -> String {
     text
 }
 
-fn as_json(found: &Finding) -> Value {
-    match found {
+fn as_json(finding: &Finding) -> Value {
+    match finding {
         Finding::Start {
             log_start,
             truncate_to,
@@ -228,7 +228,7 @@ fn as_json(found: &Finding) -> Value {
         Finding::Segment { base, file_len } => {
             json!({ "kind": "segment", "base_offset": base.0, "bytes": file_len })
         }
-        Finding::LeftOver => json!({ "kind": "left_over" }),
+        Finding::Superseded => json!({ "kind": "left_over" }),
         Finding::Item {
             position,
             item: Item::Write(write),
@@ -302,14 +302,14 @@ fn as_json(found: &Finding) -> Value {
 }
 
 fn record_text(record: &Record<'_>) -> String {
-    let shown = |bytes: Option<&[u8]>| {
+    let display = |bytes: Option<&[u8]>| {
         bytes.map_or_else(
             || "null".to_owned(),
             |bytes| {
-                let shown = bytes.escape_ascii().to_string();
-                match shown.char_indices().nth(SHOWN_VALUE_LEN) {
-                    Some((at, _)) => format!("'{}...' ({} bytes)", &shown[..at], bytes.len()),
-                    None => format!("'{shown}'"),
+                let display = bytes.escape_ascii().to_string();
+                match display.char_indices().nth(MAX_VALUE_CHARS) {
+                    Some((at, _)) => format!("'{}...' ({} bytes)", &display[..at], bytes.len()),
+                    None => format!("'{display}'"),
                 }
             },
         )
@@ -319,8 +319,8 @@ fn record_text(record: &Record<'_>) -> String {
         "",
         record.offset,
         record.timestamp,
-        shown(record.key),
-        shown(record.value),
+        display(record.key),
+        display(record.value),
         record.headers().count()
     )
 }

@@ -23,7 +23,7 @@ pub(super) struct PlainFile {
     file: fs::File,
     path: PathBuf,
     /// Whether each write is durable when it returns.
-    syncs: bool,
+    syncs_each_write: bool,
 }
 
 impl Files {
@@ -87,7 +87,7 @@ impl Disk for Files {
         Ok(PlainFile {
             file,
             path: path.to_owned(),
-            syncs: matches!(
+            syncs_each_write: matches!(
                 mode,
                 OpenMode::Write(Durability::EachWrite) | OpenMode::CreateNew(Durability::EachWrite)
             ),
@@ -159,7 +159,7 @@ impl File for PlainFile {
 
     async fn write_at(&self, page: &Bytes, pos: u64) -> Result<(), DiskError> {
         let written = self.file.write_all_at(page, pos);
-        let written = written.and_then(|()| match self.syncs {
+        let written = written.and_then(|()| match self.syncs_each_write {
             true => self.file.sync_data(),
             false => Ok(()),
         });

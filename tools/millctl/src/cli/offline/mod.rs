@@ -75,14 +75,14 @@ pub(super) fn run(command: &LogCommand, output: &Output) -> Result<(), Failure> 
         } => {
             let mut logs = Logs::find(dir)?;
             if let Some(name) = log {
-                logs.only(name)?;
+                logs.select(name)?;
             }
-            let remedy = match (skip, cut) {
+            let method = match (skip, cut) {
                 (true, _) => Some(RepairMethod::Skip),
                 (_, true) => Some(RepairMethod::Cut),
                 _ => None,
             };
-            repair::run(&logs, remedy, output)
+            repair::run(&logs, method, output)
         }
     }
 }

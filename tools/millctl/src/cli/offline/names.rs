@@ -43,10 +43,10 @@ impl Names {
     /// and callers fall back to ids.
     pub(super) fn read(data_dir: &Path) -> Self {
         let cluster = read_metadata(data_dir).unwrap_or_default();
-        let named = |topic: &millrace_replication::cluster::ClusterTopic| {
+        let name_entry = |topic: &millrace_replication::cluster::ClusterTopic| {
             (topic.id, topic.name.to_string())
         };
-        Self(cluster.topics().map(named).collect())
+        Self(cluster.topics().map(name_entry).collect())
     }
 
     /// Returns `topic-partition`, if the topic is known.

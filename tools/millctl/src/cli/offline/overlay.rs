@@ -20,7 +20,7 @@ const BLOCK: u64 = BLOCK_LEN as u64;
 #[derive(Clone, Default)]
 pub(super) struct OverlayDisk {
     /// The opened files by path; `None` for removed files.
-    known: Rc<RefCell<HashMap<PathBuf, Option<OverlayFile>>>>,
+    files: Rc<RefCell<HashMap<PathBuf, Option<OverlayFile>>>>,
 }
 
 /// An open file. Clones share their content.
@@ -40,15 +40,15 @@ struct Content {
 
 impl OverlayDisk {
     fn find(&self, path: &Path, operation: &'static str) -> Result<OverlayFile, DiskError> {
-        let mut known = self.known.borrow_mut();
-        if let Some(file) = known.get(path) {
+        let mut files = self.files.borrow_mut();
+        if let Some(file) = files.get(path) {
             let missing = || failed(operation, path)(io::ErrorKind::NotFound.into());
             return file.clone().ok_or_else(missing);
         }
         let stored = fs::File::open(path).map_err(failed(operation, path))?;
         let len = stored.metadata().map_err(failed(operation, path))?.len();
         let file = OverlayFile::new(path, Some((stored, len)), len);
-        known.insert(path.to_owned(), Some(file.clone()));
+        files.insert(path.to_owned(), Some(file.clone()));
         Ok(file)
     }
 }
@@ -89,8 +89,8 @@ impl Disk for OverlayDisk {
         match found {
             Err(error) if error.is_not_found() => {
                 let file = OverlayFile::new(path, None, 0);
-                let mut known = self.known.borrow_mut();
-                known.insert(path.to_owned(), Some(file.clone()));
+                let mut files = self.files.borrow_mut();
+                files.insert(path.to_owned(), Some(file.clone()));
                 Ok(file)
             }
             Err(error) => Err(error),
@@ -114,7 +114,7 @@ impl Disk for OverlayDisk {
                 }
             }
         }
-        for (file, content) in self.known.borrow().iter() {
+        for (file, content) in self.files.borrow().iter() {
             if file.parent() != Some(path) {
                 continue;
             }
@@ -132,15 +132,15 @@ impl Disk for OverlayDisk {
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
         let file = self.find(from, "rename")?;
-        let mut known = self.known.borrow_mut();
-        known.insert(to.to_owned(), Some(file));
-        known.insert(from.to_owned(), None);
+        let mut files = self.files.borrow_mut();
+        files.insert(to.to_owned(), Some(file));
+        files.insert(from.to_owned(), None);
         Ok(())
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         self.find(path, "remove")?;
-        self.known.borrow_mut().insert(path.to_owned(), None);
+        self.files.borrow_mut().insert(path.to_owned(), None);
         Ok(())
     }
 
@@ -208,10 +208,10 @@ impl File for OverlayFile {
 
     async fn truncate(&self, len: u64) -> Result<(), DiskError> {
         let mut content = self.content.borrow_mut();
-        let within = (len % BLOCK) as usize;
-        if within > 0 && len < content.len {
+        let block_offset = (len % BLOCK) as usize;
+        if block_offset > 0 && len < content.len {
             let mut last = content.block(len - len % BLOCK)?;
-            last[within..].fill(0);
+            last[block_offset..].fill(0);
             content.blocks.insert(len / BLOCK, last);
         }
         drop(content.blocks.split_off(&len.div_ceil(BLOCK)));

@@ -76,7 +76,7 @@ struct TopicSummary {
     /// The highest producer ID.
     producer: i64,
     /// Whether a log lacks records after its log start offset, as eviction leaves it.
-    starts_late: bool,
+    has_missing_prefix: bool,
 }
 
 /// The content of `meta.properties`.
@@ -145,7 +145,7 @@ fn recover(
             .remove(&id)
             .ok_or(format!("there are no logs of an unknown topic {id}"))?;
         let summary = summarize(&logs)?;
-        if summary.starts_late && identity.layout >= TIERED_LAYOUT {
+        if summary.has_missing_prefix && identity.layout >= TIERED_LAYOUT {
             report.skipped.push(id.to_string());
             continue;
         }
@@ -156,7 +156,7 @@ fn recover(
     if !report.has_metadata && report.adopted.is_empty() {
         return Err("all topics have evicted records; restore the cluster from the object store into another directory".into());
     }
-    cluster.refound(broker, FoundingId::by(random_incarnation()?))?;
+    cluster.refound(broker, FoundingId::from_incarnation(random_incarnation()?))?;
     if options.yes {
         install(&options.data_dir, broker, &cluster)?;
     }
@@ -235,7 +235,7 @@ fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
     for log in logs {
         summary.partitions = summary.partitions.max(log.id.partition.0 as usize + 1);
         let (mut start, mut first) = (None, None);
-        let scanned = inspect(log, |_, found| match found {
+        let scanned = inspect(log, |_, finding| match finding {
             Finding::Start { log_start, .. } => start = Some(log_start),
             Finding::Segment { base, .. } => first = first.or(Some(base)),
             Finding::Item {
@@ -248,7 +248,7 @@ fn summarize(logs: &[LogDirectory]) -> Result<TopicSummary, Box<dyn Error>> {
             _ => {}
         });
         scanned.map_err(|it| it.message)?;
-        summary.starts_late |= match (start, first) {
+        summary.has_missing_prefix |= match (start, first) {
             (Some(start), Some(first)) => start < first,
             // Retention and eviction can both remove the last segment.
             (Some(_), None) => !fs::read(log.path.join("log-start"))?.starts_with(UNTIERED_MAGIC),

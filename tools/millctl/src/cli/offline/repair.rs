@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use millrace_model::{LeaderEpoch, Offset, Timestamp, TopicSettings};
 use millrace_storage::disk::Disk;
 use millrace_storage::read_only::{Finding, base_of_segment};
-use millrace_storage::{Log, Lost, Storage, StorageLimits};
+use millrace_storage::{Log, LostRange, Storage, StorageLimits};
 use serde::Serialize;
 
 use super::super::exit::{Exit, Failure};
@@ -59,15 +59,15 @@ struct LostRecords {
 
 pub(super) fn run(
     logs: &Logs,
-    remedy: Option<RepairMethod>,
+    method: Option<RepairMethod>,
     output: &Output,
 ) -> Result<(), Failure> {
     let mut repaired = Vec::new();
     for log in &logs.logs {
-        repaired.extend(repair(log, remedy)?);
+        repaired.extend(repair(log, method)?);
     }
-    output.result(&repaired, |repaired| text(repaired, remedy))?;
-    match (repaired.is_empty(), remedy) {
+    output.result(&repaired, |repaired| text(repaired, method))?;
+    match (repaired.is_empty(), method) {
         (false, None) => Err(Failure::new(
             Exit::Damage,
             format!(
@@ -81,11 +81,11 @@ pub(super) fn run(
     }
 }
 
-/// Repairs a log, or does a dry run if `remedy` is `None`. Returns `None` if the log is undamaged.
-fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Repaired>, Failure> {
+/// Repairs a log, or does a dry run if `method` is `None`. Returns `None` if the log is undamaged.
+fn repair(log: &LogDirectory, method: Option<RepairMethod>) -> Result<Option<Repaired>, Failure> {
     let mut suspects: Vec<Offset> = Vec::new();
-    inspect(log, |file, found| {
-        if let (Finding::Problem { .. }, Some(base)) = (found, base_of_segment(file))
+    inspect(log, |file, finding| {
+        if let (Finding::Problem { .. }, Some(base)) = (finding, base_of_segment(file))
             && !suspects.contains(&base)
         {
             suspects.push(base);
@@ -97,7 +97,7 @@ fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Rep
     let root = data_directory(log)?;
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;
-    let outcome = match remedy {
+    let outcome = match method {
         None => runtime.block_on(repair_log(
             OverlayDisk::default(),
             &root,
@@ -105,7 +105,7 @@ fn repair(log: &LogDirectory, remedy: Option<RepairMethod>) -> Result<Option<Rep
             &suspects,
             None,
         )),
-        Some(_) => runtime.block_on(repair_log(Files::writable(), &root, log, &suspects, remedy)),
+        Some(_) => runtime.block_on(repair_log(Files::writable(), &root, log, &suspects, method)),
     };
     outcome.map(Some).map_err(|error| {
         let message = format!("cannot repair {}: {error}", log.called());
@@ -140,7 +140,7 @@ async fn repair_log<D: Disk>(
     root: &Path,
     log: &LogDirectory,
     suspects: &[Offset],
-    remedy: Option<RepairMethod>,
+    method: Option<RepairMethod>,
 ) -> Result<Repaired, String> {
     let storage = Storage::new(disk, root.to_owned(), StorageLimits::default());
     let settings = Rc::new(TopicSettings::default());
@@ -154,7 +154,7 @@ async fn repair_log<D: Disk>(
     for lost in &lost {
         losses.push(describe_loss(&opened, lost).await);
     }
-    if remedy == Some(RepairMethod::Cut) {
+    if method == Some(RepairMethod::Cut) {
         let cut = opened.truncate(first).await;
         cut.map_err(|error| error.to_string())?;
     }
@@ -163,7 +163,7 @@ async fn repair_log<D: Disk>(
         name: log.name.clone(),
         lost: losses,
         cut_costs: end.0 - first.0,
-        done: remedy.map(|remedy| match remedy {
+        done: method.map(|method| match method {
             RepairMethod::Skip => "skipped",
             RepairMethod::Cut => "cut",
         }),
@@ -176,7 +176,7 @@ pub(super) fn now() -> Timestamp {
     Timestamp(i64::try_from(millis).unwrap_or(i64::MAX))
 }
 
-async fn describe_loss<D: Disk>(log: &Log<D>, lost: &Lost) -> LostRecords {
+async fn describe_loss<D: Disk>(log: &Log<D>, lost: &LostRange) -> LostRecords {
     let before = match lost.from > log.log_start() {
         true => timestamp_at(log, Offset(lost.from.0 - 1)).await,
         false => None,
@@ -200,7 +200,7 @@ async fn timestamp_at<D: Disk>(log: &Log<D>, offset: Offset) -> Option<i64> {
     (timestamp != Timestamp::NONE).then_some(timestamp.0)
 }
 
-fn text(repaired: &[Repaired], remedy: Option<RepairMethod>) -> String {
+fn text(repaired: &[Repaired], method: Option<RepairMethod>) -> String {
     if repaired.is_empty() {
         return "no corruption found\n".to_owned();
     }
@@ -224,7 +224,7 @@ fn text(repaired: &[Repaired], remedy: Option<RepairMethod>) -> String {
     for log in repaired {
         let name = log.name.as_ref().unwrap_or(&log.log);
         let records: u64 = log.lost.iter().map(|lost| lost.records).sum();
-        text.push_str(&match remedy {
+        text.push_str(&match method {
             Some(RepairMethod::Skip) => format!("{name}: {records} records are lost and skipped\n"),
             Some(RepairMethod::Cut) => {
                 format!("{name}: truncated, {} offsets are lost\n", log.cut_costs)
@@ -261,8 +261,10 @@ mod tests {
         for _ in 0..10 {
             let mut builder = BatchBuilder::new();
             for value in [b"a", b"b"] {
-                let none: [Header<'_>; 0] = [];
-                builder.append(None, Some(value), none, now()).unwrap();
+                let no_headers: [Header<'_>; 0] = [];
+                builder
+                    .append(None, Some(value), no_headers, now())
+                    .unwrap();
             }
             let mut frame = BytesMut::new();
             let spec = BatchSpec::default();
@@ -297,8 +299,8 @@ mod tests {
 
     fn end(log: &LogDirectory) -> u64 {
         let mut end = 0;
-        let check = inspect(log, |_, found| {
-            if let Finding::End { next, .. } = found {
+        let check = inspect(log, |_, finding| {
+            if let Finding::End { next, .. } = finding {
                 end = next.0;
             }
         });
@@ -308,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_repair_matches_its_dry_run() {
-        for (remedy, left) in [(RepairMethod::Skip, 20), (RepairMethod::Cut, 4)] {
+        for (method, expected_end) in [(RepairMethod::Skip, 20), (RepairMethod::Cut, 4)] {
             let root = tempfile::tempdir().unwrap();
             let runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = { runtime }.build().unwrap();
@@ -319,9 +321,9 @@ mod tests {
             assert_eq!((tried.lost.len(), tried.cut_costs), (1, 16));
             assert_eq!((tried.lost[0].first_offset, tried.lost[0].records), (4, 2));
             assert!(tried.lost[0].after.is_some() && tried.lost[0].before.is_some());
-            let done = repair(&log, Some(remedy)).unwrap().unwrap();
+            let done = repair(&log, Some(method)).unwrap().unwrap();
             assert_eq!((done.lost.len(), done.done.is_some()), (1, true));
-            assert_eq!(end(&log), left, "{remedy:?}");
+            assert_eq!(end(&log), expected_end, "{method:?}");
             assert!(repair(&log, None).unwrap().is_none(), "it is whole now");
         }
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_model::{Decompressor, FRAME_HEADER_LEN, Frame, FrameHeader, MAX_FRAME_LEN};
 use millrace_storage::read_only::Finding;
-use millrace_storage::{Item, SetAside, find_frame_headers};
+use millrace_storage::{Item, TruncationBackup, find_frame_headers};
 use serde::Serialize;
 
 use super::super::exit::{Exit, Failure};
@@ -40,7 +40,7 @@ struct Entry<'a> {
     log: &'a LogDirectory,
     /// `None` for the whole log.
     #[serde(skip)]
-    file: Option<SetAside>,
+    file: Option<TruncationBackup>,
 }
 
 pub(super) fn run(options: &Options, output: &Output) -> Result<(), Failure> {
@@ -107,7 +107,7 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
                 format!("cannot read {}: {error}", log.path.display()),
             )
         })?;
-        for file in files.filter_map(|it| SetAside::parse(it.ok()?.file_name().to_str()?)) {
+        for file in files.filter_map(|it| TruncationBackup::parse(it.ok()?.file_name().to_str()?)) {
             let state = if file.is_committed {
                 "may have been acknowledged"
             } else {
@@ -131,13 +131,13 @@ fn list<'a>(dir: &Path, logs: &'a Logs) -> Result<Vec<Entry<'a>>, Failure> {
 
 fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
     let (mut out, seed) = (BufWriter::new(io::stdout()), entry.log.id.checksum_seed());
-    let Some(aside) = &entry.file else {
+    let Some(backup) = &entry.file else {
         let mut result = Ok(());
-        let summary = inspect(entry.log, |name, found| {
+        let summary = inspect(entry.log, |name, finding| {
             if let Finding::Item {
                 position,
                 item: Item::Frame(_),
-            } = found
+            } = finding
                 && result.is_ok()
             {
                 let file = File::open(entry.log.path.join(name)).map_err(Box::from);
@@ -150,15 +150,15 @@ fn export(entry: &Entry<'_>) -> Result<(), Box<dyn Error>> {
             _ => Err("the log is damaged, so records are missing; see `millctl log repair`".into()),
         };
     };
-    let (file, mut headers) = (File::open(entry.log.path.join(aside.name()))?, Vec::new());
+    let (file, mut headers) = (File::open(entry.log.path.join(backup.name()))?, Vec::new());
     find_frame_headers(&file, entry.log.id, |position, header| {
         headers.push((position, header))
     })?;
-    let mut missing = aside.to.0 - aside.from.0;
+    let mut missing = backup.to.0 - backup.from.0;
     for (position, header) in headers {
         match print_frame(&file, position, seed, &mut out) {
             Ok(()) => {
-                let from = header.base_offset.max(aside.from);
+                let from = header.base_offset.max(backup.from);
                 missing = missing.saturating_sub(header.next_offset().0.saturating_sub(from.0));
             }
             Err(error)

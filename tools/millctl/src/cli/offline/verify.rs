@@ -63,7 +63,7 @@ pub(super) fn run(logs: &Logs, output: &Output) -> Result<(), Failure> {
 
 fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
     let (mut problems, mut torn_tail, mut next_offset) = (Vec::new(), false, 0);
-    let summary = inspect(log, |file, found| match found {
+    let summary = inspect(log, |file, finding| match finding {
         Finding::Problem { position, reason } => {
             problems.push(Problem {
                 file: file.to_owned(),
@@ -75,7 +75,7 @@ fn verify(log: &LogDirectory) -> Result<Verified, Failure> {
         Finding::Sealed { next, .. } => next_offset = next.0,
         Finding::Start { .. }
         | Finding::Segment { .. }
-        | Finding::LeftOver
+        | Finding::Superseded
         | Finding::Item { .. } => {}
     })?;
     Ok(Verified {

@@ -96,7 +96,9 @@ async fn process(profile: &Profile, broker: &BrokerOptions) -> Result<u32, Failu
             )),
         };
     }
-    let addresses = broker_addresses(broker.named()).await.unwrap_or_default();
+    let addresses = broker_addresses(broker.broker_list())
+        .await
+        .unwrap_or_default();
     addresses
         .into_iter()
         .find_map(own_broker_process)
@@ -105,7 +107,7 @@ async fn process(profile: &Profile, broker: &BrokerOptions) -> Result<u32, Failu
                 "on the broker's machine, run `sudo millctl profile --pid $(pidof -s millrace)`";
             Failure::new(
                 Exit::NotFound,
-                format!("you run no local broker at {}; {fix}", broker.named()),
+                format!("you run no local broker at {}; {fix}", broker.broker_list()),
             )
         })
 }

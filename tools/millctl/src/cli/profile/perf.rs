@@ -8,10 +8,10 @@ use super::Profile;
 use super::stacks::Stacks;
 use crate::cli::exit::{Exit, Failure};
 
-const INSTALL: &str =
+const INSTALL_HINT: &str =
     "install linux-perf (Debian), linux-tools-$(uname -r) (Ubuntu) or perf (Red Hat)";
 
-const PERMIT: &str = "run this as root, or as the broker's user after \
+const PERMISSION_HINT: &str = "run this as root, or as the broker's user after \
     `sysctl -w kernel.perf_event_paranoid=1`; a container also needs CAP_PERFMON";
 
 /// Samples all threads of a process.
@@ -43,7 +43,7 @@ fn perf(arguments: &str, input: Stdio) -> Result<File, Failure> {
         .map_err(|error| {
             Failure::new(
                 Exit::Other,
-                format!("cannot start perf: {error}; {INSTALL}"),
+                format!("cannot start perf: {error}; {INSTALL_HINT}"),
             )
         })?;
     if !result.status.success() {
@@ -52,7 +52,7 @@ fn perf(arguments: &str, input: Stdio) -> Result<File, Failure> {
             .iter()
             .any(|sign| errors.contains(sign))
         {
-            true => format!("perf is not permitted to sample the broker; {PERMIT}"),
+            true => format!("perf is not permitted to sample the broker; {PERMISSION_HINT}"),
             false => format!("perf failed ({}): {}", result.status, errors.trim()),
         };
         return Err(Failure::new(Exit::Other, message));

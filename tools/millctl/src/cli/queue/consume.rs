@@ -83,11 +83,15 @@ async fn print_records(
         AcknowledgeType::Release => QueueRecord::release,
         AcknowledgeType::Reject => QueueRecord::reject,
     };
-    let (interrupt, mut left) = (Interrupt::listen(), consume.count.unwrap_or(u64::MAX));
+    let (interrupt, mut remaining) = (Interrupt::listen(), consume.count.unwrap_or(u64::MAX));
     let mut unreachable_since = None;
-    while left > 0 {
+    while remaining > 0 {
         // A record that is acquired but not printed would lose one of its deliveries.
-        queue.set_max_records(u32::try_from(left).unwrap_or(u32::MAX).min(MAX_RECORDS));
+        queue.set_max_records(
+            u32::try_from(remaining)
+                .unwrap_or(u32::MAX)
+                .min(MAX_RECORDS),
+        );
         let first = tokio::select! {
             biased;
             () = interrupt.pressed() => return Err(Failure::interrupted()),
@@ -110,12 +114,12 @@ async fn print_records(
         let jobs =
             std::iter::once(first).chain(std::iter::from_fn(|| queue.try_receive().transpose()));
         let jobs: Result<Vec<_>, _> = jobs
-            .take(usize::try_from(left).unwrap_or(usize::MAX))
+            .take(usize::try_from(remaining).unwrap_or(usize::MAX))
             .collect();
         let (jobs, mut text) = (jobs.map_err(|error| failure(&error))?, Vec::new());
         for job in &jobs {
             if output.is_json() {
-                let record = JsonRecord::of(&job.topic, &job.record, Schemas::default());
+                let record = JsonRecord::new(&job.topic, &job.record, Schemas::default());
                 text.extend(
                     json(&JsonDelivery {
                         record,
@@ -129,7 +133,7 @@ async fn print_records(
             }
         }
         output.bytes(&text)?;
-        left -= jobs.len() as u64;
+        remaining -= jobs.len() as u64;
         let mut confirmed = Ok(());
         for acknowledgement in Vec::from_iter(jobs.into_iter().map(acknowledge)) {
             confirmed = confirmed.and(acknowledgement.await);

@@ -101,7 +101,7 @@ pub(super) async fn list(client: &Client, output: &Output) -> Result<(), Failure
     Ok(())
 }
 
-pub(super) async fn one(client: &Client, name: &str, output: &Output) -> Result<(), Failure> {
+pub(super) async fn describe(client: &Client, name: &str, output: &Output) -> Result<(), Failure> {
     let configs = match client.queue_configs(name).await {
         Err(error) if error.code() == ErrorCode::GroupAuthorizationFailed => None,
         configs => Some(configs.map_err(|error| failure(&error))?),
@@ -130,7 +130,7 @@ pub(super) async fn one(client: &Client, name: &str, output: &Output) -> Result<
             records: total(&partitions),
         },
         members: group.members.len(),
-        configs: configs.map(|all| all.into_iter().map(|it| (it.name, it.value)).collect()),
+        configs: configs.map(|entries| entries.into_iter().map(|it| (it.name, it.value)).collect()),
         partitions: partitions.into_iter().map(row).collect(),
     };
     output.result(&description, text)

@@ -82,7 +82,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         QueueCommand::List => describe::list(client, output).await,
-        QueueCommand::Describe { group } => describe::one(client, &group, output).await,
+        QueueCommand::Describe { group } => describe::describe(client, &group, output).await,
         QueueCommand::Alter(alter) => run_alter(client, &alter, output).await,
         QueueCommand::Consume(consume) => consume::run(client, consume, output).await,
         QueueCommand::Reset(reset) => run_reset(client, reset, output).await,

@@ -52,7 +52,7 @@ pub(super) async fn run(client: &Client, options: &Move, output: &Output) -> Res
         result.await.map_err(|error| failure(&error))?;
     }
     let done = loop {
-        let done = have_arrived(&placements(client, broker, options).await?, options)?;
+        let done = are_moves_complete(&placements(client, broker, options).await?, options)?;
         if done || !options.wait {
             break done;
         }
@@ -82,7 +82,7 @@ async fn broker(client: &Client, options: &Move) -> Result<BrokerId, Failure> {
     let brokers = metadata.map_err(|error| failure(&error))?.brokers;
     match (options.on, brokers.as_slice()) {
         (Some(id), _) => Ok(BrokerId(id)),
-        (None, [only]) => Ok(only.id),
+        (None, [broker]) => Ok(broker.id),
         (None, _) => Err(Failure::new(
             Exit::Usage,
             "the cluster has several brokers: choose one with --on ID",
@@ -100,7 +100,11 @@ async fn placements(
     let page = page.await.map_err(|error| failure(&error))?;
     let mut replicas: Vec<PlacementEntry> = serde_json::from_str(&page)
         .map_err(|error| Failure::new(Exit::Other, format!("invalid report: {error}")))?;
-    replicas.retain(|it| options.partition.is_none_or(|only| only == it.partition));
+    replicas.retain(|it| {
+        options
+            .partition
+            .is_none_or(|partition| partition == it.partition)
+    });
     if replicas.is_empty() {
         let suffix = options
             .partition
@@ -116,10 +120,10 @@ async fn placements(
 }
 
 /// Fails if a move has ended elsewhere than in the target.
-fn have_arrived(replicas: &[PlacementEntry], options: &Move) -> Result<bool, Failure> {
+fn are_moves_complete(replicas: &[PlacementEntry], options: &Move) -> Result<bool, Failure> {
     let is_target = |path: &String| Path::new(path) == Path::new(&options.to);
-    let mut resting = replicas.iter().filter(|it| it.moving_to.is_none());
-    if let Some(it) = resting.find(|it| !it.directory.as_ref().is_some_and(is_target)) {
+    let mut idle = replicas.iter().filter(|it| it.moving_to.is_none());
+    if let Some(it) = idle.find(|it| !it.directory.as_ref().is_some_and(is_target)) {
         let reason = it
             .failure
             .as_deref()

@@ -137,9 +137,12 @@ fn directory(it: &DirectoryEntry) -> Cells {
         ("DIRECTORY", it.path.clone()),
         ("STATE", format!("{}{cordoned}", it.state)),
         ("REPLICAS", it.replicas.to_string()),
-        ("LOGS", known(it.failure.is_none().then_some(it.log_bytes))),
-        ("FREE", known(it.usable_bytes)),
-        ("CAPACITY", known(it.total_bytes)),
+        (
+            "LOGS",
+            format_optional(it.failure.is_none().then_some(it.log_bytes)),
+        ),
+        ("FREE", format_optional(it.usable_bytes)),
+        ("CAPACITY", format_optional(it.total_bytes)),
     ]
 }
 
@@ -153,7 +156,7 @@ fn moving(it: &MoveEntry) -> Cells {
         ("MOVING", format!("{}-{}", it.topic, it.partition)),
         ("TO", it.to.clone()),
         ("COPIED", bytes(it.copied_bytes)),
-        ("REMAINING", known(it.remaining_bytes)),
+        ("REMAINING", format_optional(it.remaining_bytes)),
         ("STATE", state),
     ]
 }
@@ -184,6 +187,6 @@ fn bytes(count: u64) -> String {
     size(count as f64)
 }
 
-fn known(count: Option<u64>) -> String {
+fn format_optional(count: Option<u64>) -> String {
     count.map_or_else(|| "-".to_owned(), bytes)
 }

@@ -16,7 +16,7 @@ use crate::cluster::process::find_installed;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Interval for checking whether a program has exited.
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Bytes taken from the end of a log: a few hours of verbose logging.
 const LOG_LEN: u64 = 8 << 20;
@@ -31,10 +31,10 @@ const SECRETS: [&str; 5] = ["password", "passphrase", "secret", "token", "creden
 type ArchiveEntry = (&'static str, Result<Vec<u8>, String>);
 
 /// Collects the files for a running broker.
-pub(super) fn of_process(id: u32) -> Vec<ArchiveEntry> {
+pub(super) fn collect_from_process(id: u32) -> Vec<ArchiveEntry> {
     let process = PathBuf::from(format!("/proc/{id}"));
-    let about = ["limits", "status"].map(|name| fs::read(process.join(name)));
-    let about = about.into_iter().collect::<Result<Vec<_>, _>>();
+    let proc_files = ["limits", "status"].map(|name| fs::read(process.join(name)));
+    let proc_files = proc_files.into_iter().collect::<Result<Vec<_>, _>>();
     vec![
         (
             "settings.txt",
@@ -46,11 +46,11 @@ pub(super) fn of_process(id: u32) -> Vec<ArchiveEntry> {
         ),
         (
             "process.txt",
-            about
+            proc_files
                 .map(|parts| parts.concat())
                 .map_err(|error| error.to_string()),
         ),
-        ("broker.log", log_of(&process)),
+        ("broker.log", read_log(&process)),
     ]
 }
 
@@ -110,7 +110,7 @@ fn command_of(process: &Path) -> Result<(Command, Vec<OsString>), String> {
     Ok((command, arguments))
 }
 
-fn log_of(process: &Path) -> Result<Vec<u8>, String> {
+fn read_log(process: &Path) -> Result<Vec<u8>, String> {
     let target = fs::read_link(process.join(LOG_DESCRIPTOR)).map_err(|error| error.to_string())?;
     match target.is_file() {
         true => end_of(&target),
@@ -160,7 +160,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
-    let mut child = started.map_err(|error| not_started(&program, &error))?;
+    let mut child = started.map_err(|error| spawn_error(&program, &error))?;
     let printed = collect(child.stdout.take());
     let stderr = collect(child.stderr.take());
     let started_at = Instant::now();
@@ -173,7 +173,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
                 let _ = child.wait();
                 break None;
             }
-            None => thread::sleep(POLL),
+            None => thread::sleep(POLL_INTERVAL),
         }
     };
     let join = |thread: thread::JoinHandle<Vec<u8>>| thread.join().unwrap_or_default();
@@ -193,7 +193,7 @@ pub(super) fn output_of(command: &mut Command, timeout: Duration) -> Result<Vec<
     }
 }
 
-fn not_started(program: &OsStr, error: &std::io::Error) -> String {
+fn spawn_error(program: &OsStr, error: &std::io::Error) -> String {
     format!("cannot start {}: {error}", program.display())
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Top {
 pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> Result<(), Failure> {
     let interval = Duration::from_secs(top.interval);
     if top.once || output.is_json() {
-        return once(interval, top.scope, broker, output).await;
+        return print_once(interval, top.scope, broker, output).await;
     }
     let Some(mut screen) = Screen::open() else {
         return Err(Failure::usage(
@@ -57,12 +57,12 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
     let interrupt = Interrupt::listen();
     let mut sampler = Sampler::default();
     loop {
-        let shown = match sampler.sample(broker, top.scope).await {
+        let text = match sampler.sample(broker, top.scope).await {
             Ok(Some(view)) => view.text(screen.width()),
             Ok(None) => "collecting statistics\n".to_owned(),
             Err(failure) => format!("the broker is unavailable: {failure}\n"),
         };
-        screen.show(&shown)?;
+        screen.show(&text)?;
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
             KeyAction::Quit = screen.pressed() => return Ok(()),
@@ -71,7 +71,7 @@ pub(super) async fn run(top: &Top, broker: &BrokerOptions, output: &Output) -> R
     }
 }
 
-async fn once(
+async fn print_once(
     interval: Duration,
     scope: Scope,
     broker: &BrokerOptions,
@@ -102,11 +102,11 @@ impl Sampler {
         let before = std::mem::take(&mut self.before);
         let client = match self.client.take() {
             Some(client) => client,
-            None => in_time(broker.connect()).await?,
+            None => with_timeout(broker.connect()).await?,
         };
         let readings = read_all(&client, scope).await?;
         self.client = Some(client);
-        let (mut intervals, mut ever) = (Vec::new(), Document::default());
+        let (mut intervals, mut cumulative) = (Vec::new(), Document::default());
         let mut coverage = Coverage::default();
         for (broker, reading) in readings {
             let mut missing = |reason| {
@@ -121,15 +121,15 @@ impl Sampler {
                         Some(before) => intervals.push(now.since(before)),
                         None => missing("it has no earlier sample to compare with".to_owned()),
                     }
-                    ever.merge(&now);
+                    cumulative.merge(&now);
                     self.before.insert(broker, now);
                 }
                 Err(failure) => missing(failure.to_string()),
             }
         }
-        Ok(merged(intervals).map(|mut all| {
-            all.brokers.merge(&coverage);
-            View::new(&all, &ever)
+        Ok(merged(intervals).map(|mut total| {
+            total.brokers.merge(&coverage);
+            View::new(&total, &cumulative)
         }))
     }
 }
@@ -146,9 +146,9 @@ fn merged(intervals: Vec<Document>) -> Option<Document> {
         counters.for_each(|count| *count = (*count as f64 * factor).round() as u64);
         interval
     });
-    scaled.reduce(|mut all, other| {
-        all.merge(&other);
-        all
+    scaled.reduce(|mut total, other| {
+        total.merge(&other);
+        total
     })
 }
 
@@ -163,24 +163,24 @@ async fn read_all(
     let others = others.map(|&id| (id, tokio::spawn(read(client.clone(), Some(id)))));
     let others: Vec<_> = others.collect();
     let id = first.brokers.covered.first().map_or(0, |it| it.broker);
-    let mut all = vec![(id, Ok(first))];
+    let mut readings = vec![(id, Ok(first))];
     for (id, reading) in others {
-        all.push((id, reading.await.expect("reading does not panic")));
+        readings.push((id, reading.await.expect("reading does not panic")));
     }
-    Ok(all)
+    Ok(readings)
 }
 
 /// Reads the given broker, or else the connected one.
 async fn read(client: Client, broker_id: Option<u32>) -> Result<Document, Failure> {
     let local = broker_id.is_none();
-    let report = in_time(Scope { broker_id, local }.fetch(&client, PATH)).await?;
+    let report = with_timeout(Scope { broker_id, local }.fetch(&client, PATH)).await?;
     let document: Option<Document> = serde_json::from_str(&report.text).ok();
     document
         .filter(|document| document.version == VERSION)
         .ok_or_else(|| Failure::new(Exit::Other, "the broker has an incompatible version"))
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+async fn with_timeout<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let slow = |_| Failure::new(Exit::Connection, "the request timed out");
     timeout(RESPONSE_TIMEOUT, work).await.map_err(slow)?
 }

@@ -14,8 +14,8 @@ const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 /// Escape sequences that move to the top left, clear the rest of the line, and clear the rest of
 /// the screen.
 const HOME: &str = "\x1b[H";
-const REST_OF_LINE: &str = "\x1b[K";
-const REST_OF_SCREEN: &str = "\x1b[J";
+const CLEAR_LINE_END: &str = "\x1b[K";
+const CLEAR_SCREEN_END: &str = "\x1b[J";
 
 /// The terminal's alternate screen and key input. Dropping it restores the terminal.
 pub(super) struct Screen {
@@ -36,14 +36,14 @@ impl Screen {
         if !io::stdout().is_terminal() {
             return None;
         }
-        let (pressed, keys) = mpsc::channel(1);
+        let (key_sender, keys) = mpsc::channel(1);
         let input = Term::stdout();
         // The thread ends with the quit key or with the process.
         std::thread::spawn(move || {
             while let Ok(key) = input.read_key() {
                 if matches!(key, Key::Char('q' | 'Q') | Key::Escape) {
                     // The receiver may already be gone.
-                    let _ = pressed.blocking_send(KeyAction::Quit);
+                    let _ = key_sender.blocking_send(KeyAction::Quit);
                     return;
                 }
             }
@@ -68,10 +68,10 @@ impl Screen {
         let mut frame = String::from(HOME);
         for line in text.lines().take(height.saturating_sub(1)) {
             frame.extend(line.chars().take(width));
-            frame.push_str(REST_OF_LINE);
+            frame.push_str(CLEAR_LINE_END);
             frame.push_str("\r\n");
         }
-        frame.push_str(REST_OF_SCREEN);
+        frame.push_str(CLEAR_SCREEN_END);
         self.put(&frame)
             .map_err(|error| Failure::from_stdout(&error))
     }
@@ -79,7 +79,7 @@ impl Screen {
     /// Waits for a recognized key.
     pub(super) async fn pressed(&mut self) -> KeyAction {
         match self.keys.recv().await {
-            Some(pressed) => pressed,
+            Some(key) => key,
             // Without keyboard input, Ctrl-C still works.
             None => std::future::pending().await,
         }

@@ -69,18 +69,19 @@ struct Latency {
 
 impl View {
     /// Builds the view from the difference between two samples (`document`) and the totals since
-    /// startup (`ever`).
-    pub(super) fn new(document: &Document, ever: &Document) -> Self {
+    /// startup (`cumulative`).
+    pub(super) fn new(document: &Document, cumulative: &Document) -> Self {
         let seconds = document.seconds;
-        let nothing = ShardDocument::default();
+        let empty = ShardDocument::default();
         let row = |shard: &ShardDocument| {
-            let mut known = ever.shards.iter();
-            let ever =
-                known.find(|known| (known.broker, known.shard) == (shard.broker, shard.shard));
-            let ever = ever.unwrap_or(&nothing);
+            let mut candidate = cumulative.shards.iter();
+            let cumulative = candidate.find(|candidate| {
+                (candidate.broker, candidate.shard) == (shard.broker, shard.shard)
+            });
+            let cumulative = cumulative.unwrap_or(&empty);
             Row {
                 broker: (document.brokers.covered.len() > 1).then_some(shard.broker),
-                ..Row::new(&shard.shard.to_string(), shard, ever, seconds, 1)
+                ..Row::new(&shard.shard.to_string(), shard, cumulative, seconds, 1)
             }
         };
         Self {
@@ -91,7 +92,7 @@ impl View {
             all: Row::new(
                 "all",
                 &sum(document),
-                &sum(ever),
+                &sum(cumulative),
                 seconds,
                 document.shards.len(),
             ),
@@ -121,12 +122,12 @@ impl Row {
     fn new(
         name: &str,
         shard: &ShardDocument,
-        ever: &ShardDocument,
+        cumulative: &ShardDocument,
         seconds: f64,
         shards: usize,
     ) -> Self {
-        let count = |of: &ShardDocument, name: &str| {
-            let count = of.counters.get(name).copied();
+        let count = |source: &ShardDocument, name: &str| {
+            let count = source.counters.get(name).copied();
             count.unwrap_or(0) as f64
         };
         let counter = |name: &str| count(shard, name);
@@ -135,14 +136,15 @@ impl Row {
             0.0 => 0.0,
             seconds => counter(name) / seconds,
         };
-        let share = |part: f64, whole: f64| match whole {
+        let share = |part: f64, total: f64| match total {
             0.0 => 0.0,
-            whole => (100.0 * part / whole).clamp(0.0, 100.0),
+            total => (100.0 * part / total).clamp(0.0, 100.0),
         };
         let time = ShardTime::new(shard, seconds * shards as f64);
-        let owned = |of: &ShardDocument| {
-            let owned = count(of, "streams_owned") + count(of, "kafka_partitions_owned");
-            let foreign = count(of, "streams_foreign") + count(of, "kafka_partitions_foreign");
+        let owned = |source: &ShardDocument| {
+            let owned = count(source, "streams_owned") + count(source, "kafka_partitions_owned");
+            let foreign =
+                count(source, "streams_foreign") + count(source, "kafka_partitions_foreign");
             (owned + foreign > 0.0).then(|| share(owned, owned + foreign))
         };
         let stages = Stage::ALL.iter().filter_map(|stage| {
@@ -174,7 +176,7 @@ impl Row {
             mesh_messages: rate("mesh_messages"),
             mesh_queue: gauge("mesh_queued"),
             connections: gauge("connections") + gauge("kafka_connections"),
-            owned_percent: owned(shard).or_else(|| owned(ever)),
+            owned_percent: owned(shard).or_else(|| owned(cumulative)),
             stalls: counter("stalls") as u64,
             pauses: counter("pauses") as u64,
             stages: stages.collect(),
@@ -189,27 +191,27 @@ impl Row {
     }
 
     fn traffic(&self) -> Vec<String> {
-        let whole = |value: f64| format!("{value:.0}");
-        let tenth = |value: f64| format!("{value:.1}");
+        let integer = |value: f64| format!("{value:.0}");
+        let one_decimal = |value: f64| format!("{value:.1}");
         vec![
             self.label(),
-            whole(self.busy_percent),
-            whole(self.spin_percent),
-            whole(self.wait_percent),
-            whole(self.sleep_percent),
-            tenth(self.in_megabytes),
-            whole(self.in_batches),
-            whole(self.in_records),
-            tenth(self.out_megabytes),
-            whole(self.out_records),
-            tenth(self.memory_percent),
+            integer(self.busy_percent),
+            integer(self.spin_percent),
+            integer(self.wait_percent),
+            integer(self.sleep_percent),
+            one_decimal(self.in_megabytes),
+            integer(self.in_batches),
+            integer(self.in_records),
+            one_decimal(self.out_megabytes),
+            integer(self.out_records),
+            one_decimal(self.memory_percent),
             self.device_queue.to_string(),
-            whole(self.device_writes),
-            tenth(self.device_megabytes),
-            whole(self.mesh_messages),
+            integer(self.device_writes),
+            one_decimal(self.device_megabytes),
+            integer(self.mesh_messages),
             self.mesh_queue.to_string(),
             self.connections.to_string(),
-            self.owned_percent.map_or("-".to_owned(), whole),
+            self.owned_percent.map_or("-".to_owned(), integer),
             self.stalls.to_string(),
             self.pauses.to_string(),
         ]
@@ -217,9 +219,9 @@ impl Row {
 
     fn latency(&self, stages: &[Stage]) -> Vec<String> {
         let cell = |stage: &Stage| {
-            let mut known = self.stages.iter();
-            let known = known.find(|latency| latency.stage == stage.name());
-            known.map_or("-".to_owned(), |latency| {
+            let mut stage_latency = self.stages.iter();
+            let stage_latency = stage_latency.find(|latency| latency.stage == stage.name());
+            stage_latency.map_or("-".to_owned(), |latency| {
                 format!("{}/{}", micros(latency.p50_us), micros(latency.p99_us))
             })
         };
@@ -324,19 +326,22 @@ mod tests {
     #[test]
     fn rates_are_per_second_and_shares_cover_all_cores() {
         let view = View::new(&document(), &Document::default());
-        let one = &view.shards[0];
-        assert_eq!((one.in_megabytes, one.in_batches), (2.0, 20.0));
+        let shard = &view.shards[0];
+        assert_eq!((shard.in_megabytes, shard.in_batches), (2.0, 20.0));
         assert_eq!(
-            (one.busy_percent, one.spin_percent, one.sleep_percent),
+            (shard.busy_percent, shard.spin_percent, shard.sleep_percent),
             (25.0, 50.0, 25.0)
         );
-        assert_eq!((one.memory_percent, one.owned_percent), (25.0, Some(100.0)));
-        let all = &view.all;
         assert_eq!(
-            (all.in_megabytes, all.busy_percent, all.connections),
+            (shard.memory_percent, shard.owned_percent),
+            (25.0, Some(100.0))
+        );
+        let total = &view.all;
+        assert_eq!(
+            (total.in_megabytes, total.busy_percent, total.connections),
             (4.0, 25.0, 6)
         );
-        assert_eq!(all.owned_percent, Some(50.0));
+        assert_eq!(total.owned_percent, Some(50.0));
     }
 
     #[test]
@@ -345,8 +350,8 @@ mod tests {
         for shard in &mut quiet.shards {
             shard.counters.clear();
         }
-        let owned = |ever: &Document| {
-            let view = View::new(&quiet, ever);
+        let owned = |cumulative: &Document| {
+            let view = View::new(&quiet, cumulative);
             let rows = view.shards.iter().chain([&view.all]);
             rows.map(|row| row.owned_percent).collect::<Vec<_>>()
         };
@@ -364,8 +369,8 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("80/120"), "{text}");
-        let nothing = View::new(&Document::default(), &Document::default()).text(usize::MAX);
-        assert!(!nothing.contains("NaN"), "{nothing}");
+        let empty = View::new(&Document::default(), &Document::default()).text(usize::MAX);
+        assert!(!empty.contains("NaN"), "{empty}");
     }
 
     #[test]

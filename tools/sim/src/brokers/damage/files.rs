@@ -56,7 +56,7 @@ impl Target {
 
     /// Returns the files that the manual says to move away after this startup error in a cluster.
     #[must_use]
-    pub fn to_move_away(error: &str) -> Option<Self> {
+    pub fn files_to_move(error: &str) -> Option<Self> {
         let advice = [
             ("the journal may hold", Self::Journal),
             ("metadata", Self::AllMetadata),

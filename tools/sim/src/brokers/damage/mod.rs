@@ -24,10 +24,10 @@ impl History {
         if random.u8(..3) == 0 {
             self.machines.iter().for_each(|it| it.snapshot_frequently());
         }
-        self.pass(Duration::from_millis(random.u64(200..800)))?;
+        self.advance(Duration::from_millis(random.u64(200..800)))?;
         let older = files::snapshot(&victim.disk());
         for _ in 0..random.u8(1..=2) {
-            self.pass(Duration::from_millis(random.u64(..1_000)))?;
+            self.advance(Duration::from_millis(random.u64(..1_000)))?;
             let mut stopped = match random.u8(..3) {
                 0 => vec![victim.clone()],
                 _ => self.machines.clone(),
@@ -35,14 +35,14 @@ impl History {
             random.shuffle(&mut stopped);
             let fault = [Fault::Stop, Fault::Kill, Fault::PowerLoss][random.usize(..3)];
             for machine in &stopped {
-                self.take_down(machine, fault, random)?;
+                self.stop_broker(machine, fault, random)?;
             }
             self.damage_files(victim, &older, random);
             random.shuffle(&mut stopped);
             for machine in stopped {
                 machine.set_shards(random.u8(1..=3));
                 machine.start(&self.world);
-                self.pass(Duration::from_millis(random.u64(..3) * random.u64(..400)))?;
+                self.advance(Duration::from_millis(random.u64(..3) * random.u64(..400)))?;
             }
         }
         Ok(())
@@ -50,7 +50,7 @@ impl History {
 
     /// Follows the manual if a broker does not start. Returns whether it has advice.
     pub(super) fn move_files_away(&self, machine: &Machine, error: &str) -> bool {
-        let Some(target) = Target::to_move_away(error).filter(|_| machine.is_damaged.get()) else {
+        let Some(target) = Target::files_to_move(error).filter(|_| machine.is_damaged.get()) else {
             return false;
         };
         machine.end(&self.world, End::Kill, &mut fastrand::Rng::with_seed(0));
@@ -65,7 +65,7 @@ impl History {
         has_moved
     }
 
-    fn take_down(
+    fn stop_broker(
         &self,
         machine: &Machine,
         fault: Fault,
@@ -82,7 +82,7 @@ impl History {
                     "broker {} does not stop",
                     machine.id
                 );
-                self.pass(CHECK_INTERVAL)?;
+                self.advance(CHECK_INTERVAL)?;
             }
         }
         let end = if fault == Fault::PowerLoss {

@@ -32,13 +32,14 @@ impl Script {
         self.retry("the positions are read", async |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Group, GROUP);
             let request = requests::offset_fetch(GROUP, TOPIC, 1);
-            let (Response::OffsetFetch(found), _) = coordinator.call(OFFSET_FETCH, request).await
+            let (Response::OffsetFetch(response), _) =
+                coordinator.call(OFFSET_FETCH, request).await
             else {
                 panic!("expected an OffsetFetch response");
             };
             let shared = admin::describe(client, 0, SHARE_GROUP).await?;
             Some([
-                found.topics[0].partitions[0].committed_offset,
+                response.topics[0].partitions[0].committed_offset,
                 shared.start_offset,
             ])
         })

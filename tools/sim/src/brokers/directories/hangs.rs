@@ -13,7 +13,7 @@ use millrace_storage::disk::Disk as _;
 use millrace_wire::{ConsumeOpen, ConsumeOpened, OffsetSpec, StreamKind};
 
 use super::{AFFECTED, Cluster, PARTITIONS, REQUEST_TIMEOUT, TOPIC, simulate};
-use crate::brokers::client::{CoordinatorType, Link, PRODUCE, pause, retry, within};
+use crate::brokers::client::{CoordinatorType, Link, PRODUCE, pause, retry, with_timeout};
 use crate::brokers::native::READ_LEN;
 use crate::brokers::requests::{self, Resource};
 use crate::brokers::topics::{code_of, try_delete};
@@ -114,7 +114,9 @@ pub fn native_streams() -> [Vec<usize>; 2] {
                 sleep(SECOND / 10).await;
                 for (partition, stream) in std::mem::take(&mut waiting) {
                     let reading = async { stream.recv.read(READ_LEN).await.ok()? };
-                    if stream.rest.is_empty() && within(SECOND / 1000, reading).await.is_none() {
+                    if stream.rest.is_empty()
+                        && with_timeout(SECOND / 1000, reading).await.is_none()
+                    {
                         waiting.push((partition, stream));
                     }
                 }
@@ -223,8 +225,10 @@ fn with_cold_records<T: 'static>(test: impl AsyncFnOnce(&Cluster, Timestamp) -> 
     })
 }
 
-fn partitions(selects: impl Fn(usize) -> bool) -> Vec<usize> {
-    (0..PARTITIONS as usize).filter(|it| selects(*it)).collect()
+fn partitions(predicate: impl Fn(usize) -> bool) -> Vec<usize> {
+    (0..PARTITIONS as usize)
+        .filter(|it| predicate(*it))
+        .collect()
 }
 
 fn commit(group: usize, offset: i64) -> OffsetCommitRequest {
@@ -232,18 +236,18 @@ fn commit(group: usize, offset: i64) -> OffsetCommitRequest {
 }
 
 impl Cluster {
-    fn hang(&self, hangs: bool) {
+    fn hang(&self, is_hung: bool) {
         let (_, pace) = &self.disks[1];
         pace.delay_reads();
-        pace.hang(hangs);
+        pace.hang(is_hung);
     }
 
     async fn during_and_after<T>(&self, mut step: impl AsyncFnMut() -> T) -> [T; 2] {
         self.hang(true);
-        let during = step().await;
+        let during_hang = step().await;
         self.hang(false);
         sleep(4 * SECOND).await;
-        [during, step().await]
+        [during_hang, step().await]
     }
 
     async fn attempts(&self, attempt: impl AsyncFn() -> Attempt) -> [Attempt; 3] {

@@ -12,7 +12,7 @@ use super::{Cluster, PARTITIONS, simulate};
 ///
 /// # Panics
 /// If that Fetch does not complete first, or the other one does not complete after the disk recovers.
-pub fn fetch_beside_a_waiting_read(seed: u64) {
+pub fn fetch_during_blocked_read(seed: u64) {
     simulate(seed, 1, 1, "16MiB", async move |cluster| {
         for partition in 0..PARTITIONS {
             cluster.produce(partition, 64 << 10, Duration::from_millis(50), 16);

@@ -54,7 +54,7 @@ impl Classic {
                 pause().await;
                 continue;
             }
-            while self.beat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
+            while self.heartbeat(&mut link, coordinator).await == HeartbeatOutcome::Answered {
                 if random().is_multiple_of(2) {
                     let (id, generation) = (self.id.as_str(), self.generation);
                     let _ = self.member.commit(&mut link, id, generation).await;
@@ -62,16 +62,16 @@ impl Classic {
                 if random().is_multiple_of(3) {
                     let _ = self.member.check_offsets(&mut link).await;
                 }
-                if self.member.goes() {
+                if self.member.should_disappear() {
                     return;
                 }
-                Member::rest().await;
+                Member::pause().await;
             }
             pause().await;
         }
     }
 
-    async fn beat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
+    async fn heartbeat(&mut self, link: &mut Link, coordinator: i32) -> HeartbeatOutcome {
         let sent_at = self.member.setting.age.get();
         let request = HeartbeatRequest {
             group_id: self.member.protocol.group().to_owned(),
@@ -131,7 +131,7 @@ impl Classic {
             member_id: self.id.clone(),
             protocol_type: Some("consumer".to_owned()),
             protocol_name: Some(ASSIGNOR.to_owned()),
-            assignments: self.distribute(&joined),
+            assignments: self.assign(&joined),
             ..SyncGroupRequest::default()
         };
         let synced = link.call_within(SYNC_GROUP, request, time).await?;
@@ -165,7 +165,7 @@ impl Classic {
     }
 
     /// Computes the assignments of all members, if this member is the group leader.
-    fn distribute(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+    fn assign(&self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let Self { member, id, .. } = self;
         if joined.leader != *id {
             return Vec::new();
@@ -174,11 +174,11 @@ impl Classic {
         let members = joined.members.iter().enumerate();
         let shares = members.map(|(at, other)| {
             let partitions = (0..member.setting.partitions).zip((0..count).cycle());
-            let mine = partitions.filter(|(_, to)| *to == at);
-            let mine: Vec<i32> = mine.map(|(partition, _)| partition).collect();
+            let assigned = partitions.filter(|(_, to)| *to == at);
+            let assigned: Vec<i32> = assigned.map(|(partition, _)| partition).collect();
             SyncGroupRequestAssignment {
                 member_id: other.member_id.clone(),
-                assignment: assignment(member.setting.topic, &mine),
+                assignment: assignment(member.setting.topic, &assigned),
             }
         });
         shares.collect()

@@ -46,10 +46,10 @@ impl Managed {
                 if random().is_multiple_of(3) {
                     let _ = self.member.check_offsets(&mut link).await;
                 }
-                if self.member.goes() {
+                if self.member.should_disappear() {
                     return;
                 }
-                Member::rest().await;
+                Member::pause().await;
             }
             pause().await;
         }
@@ -93,12 +93,12 @@ impl Managed {
         }
         self.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {
-            let mut mine = BTreeSet::new();
+            let mut assigned = BTreeSet::new();
             for topic in assignment.topic_partitions {
                 self.topic = topic.topic_id;
-                mine.extend(topic.partitions);
+                assigned.extend(topic.partitions);
             }
-            self.member.owned = mine;
+            self.member.owned = assigned;
         }
         self.member.claim(coordinator, sent_at);
         HeartbeatOutcome::Answered

@@ -108,7 +108,7 @@ enum HeartbeatOutcome {
 }
 
 /// Runs one member after another, forever.
-pub(super) async fn live(setting: ClientContext, protocol: Protocol) {
+pub(super) async fn run_members(setting: ClientContext, protocol: Protocol) {
     loop {
         let number = {
             let mut members = setting.groups.members.borrow_mut();
@@ -137,11 +137,11 @@ impl Member {
     }
 
     /// Decides whether the member disappears now. None does in the quiet phase.
-    fn goes(&self) -> bool {
+    fn should_disappear(&self) -> bool {
         !self.setting.is_quiet.get() && random().is_multiple_of(32)
     }
 
-    async fn rest() {
+    async fn pause() {
         let max = u64::from(HEARTBEAT_MS);
         sleep(Duration::from_millis(max / 2 + random() % (max / 2))).await;
     }
@@ -168,23 +168,27 @@ impl Member {
 
 impl Groups {
     fn claim(&self, protocol: Protocol, member: u32, claim: Claim, now: Duration) {
-        let mut all = self.claims.borrow_mut();
-        let claims = all.entry(protocol).or_default();
+        let mut all_claims = self.claims.borrow_mut();
+        let claims = all_claims.entry(protocol).or_default();
         let is_sure = |claim: &Claim| claim.confirmed_at + LEASE > now;
-        for (other, theirs) in claims.iter().filter(|(other, _)| **other != member) {
-            let both = theirs.partitions.intersection(&claim.partitions).next();
-            let bind = theirs.coordinator == claim.coordinator;
-            if let Some(both) = both.filter(|_| bind && is_sure(theirs) && is_sure(&claim)) {
-                let what = format!(
-                    "members {other} and {member} of the {protocol:?} group both read partition {both}: {theirs:?} and {claim:?}"
+        for (other, other_claim) in claims.iter().filter(|(other, _)| **other != member) {
+            let shared = other_claim
+                .partitions
+                .intersection(&claim.partitions)
+                .next();
+            let bind = other_claim.coordinator == claim.coordinator;
+            if let Some(shared) = shared.filter(|_| bind && is_sure(other_claim) && is_sure(&claim))
+            {
+                let message = format!(
+                    "members {other} and {member} of the {protocol:?} group both read partition {shared}: {other_claim:?} and {claim:?}"
                 );
                 let epoch = claim.coordinator;
-                let double = DoubleOwnership {
+                let conflict = DoubleOwnership {
                     epoch,
                     at: now,
-                    what,
+                    what: message,
                 };
-                self.duplicates.borrow_mut().push(double);
+                self.duplicates.borrow_mut().push(conflict);
             }
         }
         claims.insert(member, claim);
@@ -197,16 +201,16 @@ impl Groups {
         let duplicates = self.duplicates.borrow();
         let mut duplicates = duplicates.iter();
         let bound = duplicates
-            .find(|it| !checker.is_led_later(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
+            .find(|it| !checker.has_later_epoch(OFFSETS, it.epoch, it.at + PROPAGATION_TIME));
         bound.map_or(Ok(()), |it| Err(Violation(it.what.clone())))
     }
 
     /// Describes how the groups differ from the healthy state, in which each partition has exactly
     /// one owner.
-    pub(super) fn missing(&self, partitions: i32, now: Duration) -> Option<String> {
-        let all = self.claims.borrow();
+    pub(super) fn discrepancy(&self, partitions: i32, now: Duration) -> Option<String> {
+        let all_claims = self.claims.borrow();
         for protocol in [Protocol::Classic, Protocol::Managed] {
-            let Some(claims) = all.get(&protocol) else {
+            let Some(claims) = all_claims.get(&protocol) else {
                 return Some(format!("the {protocol:?} group has no member"));
             };
             let alive = claims

@@ -16,7 +16,7 @@ const OFFSET_COMMIT: i16 = 9;
 const OFFSET_FETCH: i16 = 7;
 
 /// If coordinator faults are enabled, one follows one in this many commits.
-const STRIKE_ONE_IN: u64 = 12;
+const FAULT_ONE_IN: u64 = 12;
 
 /// The times at which a commit was sent and acknowledged.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ impl Offsets {
         done.count() as u64
     }
 
-    fn sends(&mut self, partition: i32, now: Duration) -> i64 {
+    fn record_send(&mut self, partition: i32, now: Duration) -> i64 {
         self.next += 1;
         let commit = Commit {
             sent: now,
@@ -51,7 +51,7 @@ impl Offsets {
         self.next
     }
 
-    fn is_acknowledged(&mut self, partition: i32, number: i64, now: Duration) {
+    fn record_ack(&mut self, partition: i32, number: i64, now: Duration) {
         let commits = self.commits.entry(partition).or_default();
         if let Some(commit) = commits.get_mut(&number) {
             commit.acknowledged = Some(now);
@@ -60,25 +60,25 @@ impl Offsets {
 
     /// Checks the offset returned for a request sent at `sent_at`. A negative offset means that
     /// none is committed.
-    fn found(&mut self, partition: i32, found: i64, sent_at: Duration) -> Result<(), Violation> {
+    fn found(&mut self, partition: i32, fetched: i64, sent_at: Duration) -> Result<(), Violation> {
         let commits = self.commits.entry(partition).or_default();
-        let commit = commits.get(&found);
+        let commit = commits.get(&fetched);
         ensure!(
-            commit.is_some() || found < 0,
-            "a group fetched offset {found} of partition {partition}, which was never committed"
+            commit.is_some() || fetched < 0,
+            "a group fetched offset {fetched} of partition {partition}, which was never committed"
         );
         // Look for a commit that was sent after the found one was acknowledged, and was itself
         // acknowledged before the request.
         let later = commits.iter().find(|(_, later)| {
             let is_later = match commit {
-                Some(found) => found.acknowledged.is_some_and(|at| at < later.sent),
+                Some(fetched) => fetched.acknowledged.is_some_and(|at| at < later.sent),
                 None => true,
             };
             is_later && later.acknowledged.is_some_and(|at| at < sent_at)
         });
         ensure!(
             later.is_none(),
-            "a group fetched offset {found} of partition {partition}, although {later:?} was \
+            "a group fetched offset {fetched} of partition {partition}, although {later:?} was \
              committed later"
         );
         Ok(())
@@ -91,7 +91,7 @@ impl Member {
         let at = usize::try_from(random()).unwrap_or(0) % self.owned.len().max(1);
         let partition = *self.owned.iter().nth(at)?;
         let setting = &self.setting;
-        let number = self.of(|offsets| offsets.sends(partition, setting.age.get()));
+        let number = self.with_offsets(|offsets| offsets.record_send(partition, setting.age.get()));
         let request = OffsetCommitRequest {
             generation_id_or_member_epoch: epoch,
             member_id: member.to_owned(),
@@ -100,8 +100,8 @@ impl Member {
         let done = link.call(OFFSET_COMMIT, request).await?;
         if done.topics.first()?.partitions.first()?.error_code == 0 {
             let now = setting.age.get();
-            self.of(|offsets| offsets.is_acknowledged(partition, number, now));
-            if setting.strikes_coordinators && random().is_multiple_of(STRIKE_ONE_IN) {
+            self.with_offsets(|offsets| offsets.record_ack(partition, number, now));
+            if setting.has_coordinator_faults && random().is_multiple_of(FAULT_ONE_IN) {
                 setting.fault_target.set(Some(link.to()));
             }
         }
@@ -116,18 +116,19 @@ impl Member {
             require_stable: true,
             ..requests::offset_fetch(self.protocol.group(), setting.topic, setting.partitions)
         };
-        let found = link.call(OFFSET_FETCH, request).await?;
-        for fetched in &found.topics.first()?.partitions {
-            if (found.error_code, fetched.error_code) == (0, 0) {
+        let response = link.call(OFFSET_FETCH, request).await?;
+        for fetched in &response.topics.first()?.partitions {
+            if (response.error_code, fetched.error_code) == (0, 0) {
                 let (partition, offset) = (fetched.partition_index, fetched.committed_offset);
-                setting.note(self.of(|offsets| offsets.found(partition, offset, sent_at)));
+                setting
+                    .note(self.with_offsets(|offsets| offsets.found(partition, offset, sent_at)));
             }
         }
         Some(())
     }
 
-    fn of<T>(&self, change: impl FnOnce(&mut Offsets) -> T) -> T {
-        let mut all = self.setting.groups.offsets.borrow_mut();
-        change(all.entry(self.protocol).or_default())
+    fn with_offsets<T>(&self, change: impl FnOnce(&mut Offsets) -> T) -> T {
+        let mut all_offsets = self.setting.groups.offsets.borrow_mut();
+        change(all_offsets.entry(self.protocol).or_default())
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_model::{Decompressor, ErrorCode, Frame, LogId, MAX_FRAME_LEN, Offset};
 use millrace_wire::{ConsumeOpen, ConsumeOpened, FrameReader, OffsetSpec, StreamKind};
 
-use super::{Leader, NativeLink, Opened, READ_LEN};
+use super::{Leader, NativeLink, OpenStream, READ_LEN};
 use crate::brokers::client::pause;
 use crate::brokers::consumer::Position;
 use crate::brokers::ledger::RecordId;
@@ -16,7 +16,7 @@ use crate::brokers::setting::ClientContext;
 use crate::trace::{Violation, ensure};
 
 /// The decompression limit in bytes.
-const MAX_UNPACKED: usize = 16 << 20;
+const MAX_DECOMPRESSED_LEN: usize = 16 << 20;
 
 /// A native consumer that reports its records to the ledger.
 pub(in crate::brokers) struct NativeConsumer {
@@ -73,11 +73,11 @@ impl NativeConsumer {
             }
             opened => opened.ok()?,
         };
-        let Opened {
+        let OpenStream {
             recv,
             rest,
             response,
-            send: _held,
+            send: _send,
         } = opened;
         self.setting
             .ledger
@@ -92,8 +92,8 @@ impl NativeConsumer {
             if header.is_some()
                 && let Some(frame) = reader.take_frame()
             {
-                let taken = self.take(log, &frame.concat());
-                self.setting.note(taken);
+                let result = self.take(log, &frame.concat());
+                self.setting.note(result);
                 continue;
             }
             let chunk: Option<Bytes> = recv.read(READ_LEN).await.ok()?;
@@ -106,7 +106,7 @@ impl NativeConsumer {
         link: &NativeLink,
         log: LogId,
         from: OffsetSpec,
-    ) -> Option<Result<Opened<ConsumeOpened>, ErrorCode>> {
+    ) -> Option<Result<OpenStream<ConsumeOpened>, ErrorCode>> {
         let open = ConsumeOpen { log, from };
         link.open(StreamKind::Consume, &open).await
     }
@@ -126,7 +126,7 @@ impl NativeConsumer {
         if !batch.header().attributes.is_control() {
             let mut scratch = Decompressor::new();
             let records = batch
-                .records(&mut scratch, MAX_UNPACKED)
+                .records(&mut scratch, MAX_DECOMPRESSED_LEN)
                 .expect("the batch can be decompressed");
             for record in records {
                 let record = record.expect("the broker returns valid records");

@@ -20,8 +20,8 @@ use millrace_wire::{
 pub(super) use consumer::NativeConsumer;
 pub(super) use producer::NativeProducer;
 
-use super::client::{Client, within};
-use super::machine::QUIC;
+use super::client::{Client, with_timeout};
+use super::machine::QUIC_PORT;
 
 /// The timeout for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,7 +30,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECTING: Duration = Duration::from_millis(500);
 
 /// The idle timeout after which either end closes a connection.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Bytes read at a time.
 pub(super) const READ_LEN: usize = 64 << 10;
@@ -39,7 +39,7 @@ pub(super) const READ_LEN: usize = 64 << 10;
 pub(super) struct NativeLink(Connection);
 
 /// A stream that the broker has accepted.
-pub(super) struct Opened<A> {
+pub(super) struct OpenStream<A> {
     pub(super) send: Outgoing,
     pub(super) recv: Incoming,
     /// The bytes received after the response.
@@ -57,16 +57,16 @@ pub(super) struct Leader {
 impl NativeLink {
     /// Connects to any shard of a broker, or returns `None` on failure or timeout.
     pub(super) async fn to(broker: BrokerId) -> Option<Self> {
-        let to = SocketAddr::new(address(ProcessId(broker.0)), QUIC);
+        let to = SocketAddr::new(address(ProcessId(broker.0)), QUIC_PORT);
         let call = Call {
             to,
             shard: None,
             transport: Transport::Quic,
             name: None,
-            timeout: SILENCE,
+            timeout: IDLE_TIMEOUT,
         };
         let connecting = async { connect(call).await.ok() };
-        within(CONNECTING, connecting).await.map(Self)
+        with_timeout(CONNECTING, connecting).await.map(Self)
     }
 
     /// Sends a request and waits for the response. `None` means that there was none, and the
@@ -92,7 +92,7 @@ impl NativeLink {
             Request::Mirror(_) => 3 * RESPONSE_TIMEOUT,
             _ => RESPONSE_TIMEOUT,
         };
-        within(timeout, pending).await
+        with_timeout(timeout, pending).await
     }
 
     /// Opens a produce or consume stream.
@@ -100,20 +100,20 @@ impl NativeLink {
         &self,
         kind: StreamKind,
         open: &impl Message,
-    ) -> Option<Result<Opened<A>, ErrorCode>> {
+    ) -> Option<Result<OpenStream<A>, ErrorCode>> {
         let opening = async {
             let (send, recv) = self.0.open().ok()?;
             let message = encode(kind, open).expect("the request can be encoded");
             send.write(&message).await.ok()?;
             let (response, rest) = read_response::<A>(&recv, kind).await?;
-            Some(response.map(|response| Opened {
+            Some(response.map(|response| OpenStream {
                 send,
                 recv,
                 rest,
                 response,
             }))
         };
-        within(RESPONSE_TIMEOUT, opening).await
+        with_timeout(RESPONSE_TIMEOUT, opening).await
     }
 }
 
@@ -122,12 +122,12 @@ async fn read_response<A: Message>(
     recv: &Incoming,
     kind: StreamKind,
 ) -> Option<(Result<A, ErrorCode>, ChunkQueue)> {
-    const UNDERSTOOD: &str = "the response can be decoded";
+    const DECODABLE: &str = "the response can be decoded";
     let mut reader = MessageReader::default();
     loop {
-        if let Some(preface) = reader.preface().expect(UNDERSTOOD) {
+        if let Some(preface) = reader.preface().expect(DECODABLE) {
             if kind != StreamKind::Control && preface.kind == StreamKind::Control {
-                if let Some(rejected) = reader.message::<Response>().expect(UNDERSTOOD) {
+                if let Some(rejected) = reader.message::<Response>().expect(DECODABLE) {
                     let Response::Error(error) = rejected else {
                         panic!("opening a {kind:?} stream returned {rejected:?}");
                     };
@@ -138,7 +138,7 @@ async fn read_response<A: Message>(
                     preface.kind, kind,
                     "the response matches the kind of stream"
                 );
-                if let Some(response) = reader.message::<A>().expect(UNDERSTOOD) {
+                if let Some(response) = reader.message::<A>().expect(DECODABLE) {
                     return Some((Ok(response), reader.into_rest()));
                 }
             }
@@ -156,7 +156,7 @@ async fn read_response<A: Message>(
 impl Client {
     /// Opens a native connection to a random broker.
     pub(super) async fn any_native(&self) -> Option<NativeLink> {
-        NativeLink::to(self.some_broker()).await
+        NativeLink::to(self.random_broker()).await
     }
 
     /// Sends a request to a random broker. An error response is returned as `None`.
@@ -176,15 +176,20 @@ impl Client {
     /// Opens a native connection to a partition's leader, according to a random broker's metadata.
     pub(super) async fn native_leader(&self, topic: &str, partition: i32) -> Option<Leader> {
         let metadata = self.native_metadata(topic).await?;
-        let known = metadata.topics.first()?;
+        let topic_metadata = metadata.topics.first()?;
         let at = usize::try_from(partition).expect("partitions are counted from 0");
-        let leader = known.leaders.get(at)?;
+        let leader = topic_metadata.leaders.get(at)?;
         let (broker, epoch) = (leader.broker?, leader.epoch.0);
         let number = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
-        self.metadata_checker
-            .leads(topic, known.id, partition, number(epoch), number(broker.0));
+        self.metadata_checker.check_leader(
+            topic,
+            topic_metadata.id,
+            partition,
+            number(epoch),
+            number(broker.0),
+        );
         let log = LogId {
-            topic: known.id,
+            topic: topic_metadata.id,
             partition: PartitionId(u32::try_from(partition).unwrap_or(0)),
         };
         let link = NativeLink::to(broker).await?;

@@ -11,8 +11,8 @@ use millrace_model::{
 use millrace_runtime::{random, sleep};
 use millrace_wire::{AckReader, Acks, ProduceOpen, ProduceOpened, Request, Response, StreamKind};
 
-use super::{Leader, NativeLink, Opened, READ_LEN};
-use crate::brokers::client::{NoResponse, pause, within};
+use super::{Leader, NativeLink, OpenStream, READ_LEN};
+use crate::brokers::client::{NoResponse, pause, with_timeout};
 use crate::brokers::ledger::RecordId;
 use crate::brokers::producer::batch_of;
 use crate::brokers::profile::MAX_LAG_MS;
@@ -27,7 +27,7 @@ const RECORDS: u64 = 3;
 
 /// An upper bound on the response time on an intact connection, under any fault. A stream has no
 /// request timeout, so a stalled follower delays the response.
-const UNANSWERED: Duration = Duration::from_millis(MAX_LAG_MS as u64 + 20_000);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(MAX_LAG_MS as u64 + 20_000);
 
 /// A batch, as its first record number and its record count.
 #[derive(Clone, Copy)]
@@ -46,7 +46,7 @@ pub(in crate::brokers) struct NativeProducer {
 impl NativeProducer {
     /// Produces until the quiet phase has begun and all records are acknowledged.
     pub(in crate::brokers) async fn run(self) {
-        let stamp = self.introduce().await;
+        let stamp = self.init_producer_id().await;
         let (mut waiting, mut next, mut newest) = (VecDeque::new(), 0, 0);
         while !self.setting.is_quiet.get() || !waiting.is_empty() {
             let client = &self.setting.client;
@@ -56,10 +56,10 @@ impl NativeProducer {
             {
                 Some(Leader { link, log, epoch }) if epoch >= newest => {
                     newest = epoch;
-                    let sighted = i32::try_from(epoch).unwrap_or(i32::MAX);
+                    let observed_epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
                     self.setting
                         .ledger
-                        .record_leader_epoch(self.partition, sighted);
+                        .record_leader_epoch(self.partition, observed_epoch);
                     self.produce(link, log, stamp, &mut waiting, &mut next)
                         .await;
                     pause().await;
@@ -69,7 +69,7 @@ impl NativeProducer {
         }
     }
 
-    async fn introduce(&self) -> (ProducerId, ProducerEpoch) {
+    async fn init_producer_id(&self) -> (ProducerId, ProducerEpoch) {
         loop {
             let client = &self.setting.client;
             match client.call_native(&Request::InitProducerId).await {
@@ -97,7 +97,7 @@ impl NativeProducer {
             acks: Acks::All,
         };
         let opened = link.open::<ProduceOpened>(StreamKind::Produce, &open);
-        let Opened {
+        let OpenStream {
             send, recv, rest, ..
         } = opened.await?.ok()?;
         let (mut acks, mut sent) = (AckReader::new(rest), 0);
@@ -127,17 +127,17 @@ impl NativeProducer {
                     break ack;
                 }
                 let read = async { Some(recv.read(READ_LEN).await) };
-                let Some(read) = within(UNANSWERED, read).await else {
+                let Some(read) = with_timeout(RESPONSE_TIMEOUT, read).await else {
                     let client_name = "a native producer";
-                    self.setting.unanswered(NoResponse::Silence, client_name);
+                    self.setting.on_timeout(NoResponse::TimedOut, client_name);
                     return None;
                 };
                 acks.push(read.ok()??);
             };
             sent -= 1;
             self.handle_result(ack.error(), ack.base_offset.0, waiting)?;
-            let longest = self.setting.longest_pause_ms;
-            sleep(Duration::from_millis(random() % longest)).await;
+            let max_ms = self.setting.max_pause_ms;
+            sleep(Duration::from_millis(random() % max_ms)).await;
         }
     }
 

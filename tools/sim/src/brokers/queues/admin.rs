@@ -63,13 +63,13 @@ async fn configure(client: &Client) -> Option<()> {
 /// Reports the position of the consumers' group to the checker, forever.
 pub(super) async fn watch_start(queue: Rc<Queue>) {
     loop {
-        if let Some(found) = describe(&queue.setting.client, queue.partition, GROUP).await
-            && let Ok(start) = u64::try_from(found.start_offset)
+        if let Some(described) = describe(&queue.setting.client, queue.partition, GROUP).await
+            && let Ok(start) = u64::try_from(described.start_offset)
         {
             let position = Position {
-                epoch: found.leader_epoch,
+                epoch: described.leader_epoch,
                 start,
-                lag: found.lag,
+                lag: described.lag,
             };
             queue.note(queue.deliveries.borrow_mut().described(position));
         }
@@ -110,11 +110,11 @@ pub(super) async fn reset_group(queue: Rc<Queue>) {
     retry(async || is_quiet().then_some(())).await;
     // Replaced leaders need a moment to learn of their successors.
     sleep_ms(2_000).await;
-    let found =
+    let described =
         retry(async || describe(&queue.setting.client, queue.partition, &group).await).await;
-    if found.start_offset != expected {
+    if described.start_offset != expected {
         queue.note(Err(Violation(format!(
-            "{group} should start at {expected}: {found:?}"
+            "{group} should start at {expected}: {described:?}"
         ))));
     }
 }
@@ -146,8 +146,8 @@ pub(in crate::brokers) async fn describe(
     }];
     let request = DescribeShareGroupOffsetsRequest { groups };
     let mut response = call(client, group, 1, request).await?;
-    let found = response.groups.pop()?.topics.pop()?.partitions.pop();
-    found.filter(|it| it.error_code == 0)
+    let described = response.groups.pop()?.topics.pop()?.partitions.pop();
+    described.filter(|it| it.error_code == 0)
 }
 
 pub(in crate::brokers) async fn alter(

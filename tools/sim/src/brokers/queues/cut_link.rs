@@ -17,7 +17,7 @@ use crate::trace::Violation;
 const PARTITIONS: i32 = 3;
 
 /// The time for the brokers to notice that a link is down or up.
-const SETTLE: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// The timeout for a group. It is shorter than the wait for a follower that does not subscribe.
 const TIMEOUT: Duration = Duration::from_secs(9);
@@ -39,12 +39,12 @@ impl History {
                 self.world.age() + HEAL,
                 "the topic was not created",
             )?;
-            self.pass(Duration::from_secs(1))?;
+            self.advance(Duration::from_secs(1))?;
             let (a, b) = (self.machines[a].process, self.machines[b].process);
             self.setting.faults.borrow_mut().add(Fault::Cut);
             self.world.cut(a, b);
             self.world.cut(b, a);
-            self.pass(SETTLE)?;
+            self.advance(SETTLE_TIME)?;
             // These groups belong to different partitions of the offsets topic.
             for group in [format!("{topic}-a"), format!("{topic}-b")] {
                 let stalled = format!("group {group} is stalled");
@@ -53,7 +53,7 @@ impl History {
                 self.wait_for(&done, self.world.age() + TIMEOUT, &stalled)?;
             }
             self.world.heal_network();
-            self.pass(SETTLE)?;
+            self.advance(SETTLE_TIME)?;
         }
         Ok(self.queue_summary(&[]))
     }

@@ -106,15 +106,15 @@ impl Deliveries {
             (1..=DELIVERY_LIMIT).contains(&new.count),
             "offset {offset} has an invalid count: {new:?}"
         );
-        let known = self.by_offset.entry(offset).or_default();
-        for old in &*known {
+        let deliveries = self.by_offset.entry(offset).or_default();
+        for old in &*deliveries {
             if let Some(rule) = old.conflict(&new).or_else(|| new.conflict(old)) {
                 return Err(Violation(format!(
                     "offset {offset}: {rule}: {old:?} and {new:?}"
                 )));
             }
         }
-        known.push(new);
+        deliveries.push(new);
         Ok(())
     }
 
@@ -154,18 +154,19 @@ impl Deliveries {
         })?;
         Some(format!(
             "offset {offset} is neither accepted nor a dead letter: {:?}",
-            self.of(offset)
+            self.for_offset(offset)
         ))
     }
 
     /// Checks that no count was skipped and that each dead letter has a cause.
     pub(super) fn audit(&self) -> Result<(), Violation> {
-        for (offset, all) in &self.by_offset {
-            let max = all.len() + self.lost_fetches;
+        for (offset, deliveries) in &self.by_offset {
+            let max = deliveries.len() + self.lost_fetches;
             ensure!(
-                all.iter()
+                deliveries
+                    .iter()
                     .all(|it| usize::from(it.count.unsigned_abs()) <= max),
-                "offset {offset} skips a count: {all:?}"
+                "offset {offset} skips a count: {deliveries:?}"
             );
         }
         for (&offset, &count) in &self.dead {
@@ -173,7 +174,7 @@ impl Deliveries {
             ensure!(
                 has_cause && !self.has_applied(offset, Verdict::Accept),
                 "offset {offset} is a dead letter after {:?}",
-                self.of(offset)
+                self.for_offset(offset)
             );
         }
         Ok(())
@@ -188,16 +189,18 @@ impl Deliveries {
             .count() as u64
     }
 
-    fn of(&self, offset: u64) -> &[Delivery] {
+    fn for_offset(&self, offset: u64) -> &[Delivery] {
         self.by_offset.get(&offset).map_or(&[], Vec::as_slice)
     }
 
     fn has_sent(&self, offset: u64, verdict: Verdict) -> bool {
-        self.of(offset).iter().any(|it| it.verdict == Some(verdict))
+        self.for_offset(offset)
+            .iter()
+            .any(|it| it.verdict == Some(verdict))
     }
 
     fn has_applied(&self, offset: u64, verdict: Verdict) -> bool {
-        self.of(offset)
+        self.for_offset(offset)
             .iter()
             .any(|it| it.applied() == Some(verdict))
     }

@@ -27,7 +27,7 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<(), Violation> {
-        self.pass(Duration::from_secs(1))?;
+        self.advance(Duration::from_secs(1))?;
         let (log, state) = self.first_partition();
         let kind = [Companion::ShareState, Companion::Waiting][random.usize(..2)];
         let leader = state.leader.expect("no fault has occurred");
@@ -68,9 +68,9 @@ impl History {
             !it.in_sync.contains(&broker)
         })?;
         for _ in 0..25 {
-            self.pass(CHECK_INTERVAL)?;
-            let is_back = self.first_partition().1.in_sync.contains(&broker);
-            ensure!(!is_back, "broker {broker} is in sync without {log}");
+            self.advance(CHECK_INTERVAL)?;
+            let has_rejoined = self.first_partition().1.in_sync.contains(&broker);
+            ensure!(!has_rejoined, "broker {broker} is in sync without {log}");
         }
         Ok(())
     }
@@ -78,20 +78,20 @@ impl History {
     fn await_partition(
         &self,
         or: &str,
-        holds: impl Fn(&Partition) -> bool,
+        condition: impl Fn(&Partition) -> bool,
     ) -> Result<(), Violation> {
         let end = self.world.age() + STEP;
-        while !holds(&self.first_partition().1) {
+        while !condition(&self.first_partition().1) {
             ensure!(self.world.age() < end, "{or}: {:?}", self.first_partition());
-            self.pass(CHECK_INTERVAL)?;
+            self.advance(CHECK_INTERVAL)?;
         }
         Ok(())
     }
 
     /// Returns the newest state of partition 0 on any broker.
     pub(super) fn first_partition(&self) -> (LogId, Partition) {
-        let all = self.machines.iter().flat_map(|it| it.replicas(TOPIC));
-        let newest = all
+        let replicas = self.machines.iter().flat_map(|it| it.replicas(TOPIC));
+        let newest = replicas
             .filter(|it| it.log.partition.0 == 0)
             .max_by_key(|it| it.state.partition_epoch);
         let newest = newest.expect("a broker is running");

@@ -25,7 +25,7 @@ impl History {
         let leader = self.first_partition().1.leader;
         let leader = self.machine(leader.expect("no fault has occurred"));
         nemesis.inject(&self.world, Fault::Kill, leader);
-        self.pass(Duration::from_secs(3))?;
+        self.advance(Duration::from_secs(3))?;
         nemesis.end(&self.world);
         self.delay_responses(1)
     }
@@ -36,7 +36,7 @@ impl History {
         for _ in 0..count {
             while self.world.take_fault_point_hit().is_none() {
                 ensure!(self.world.age() < end, "no dead letter is written");
-                self.pass(CHECK_INTERVAL)?;
+                self.advance(CHECK_INTERVAL)?;
             }
         }
         self.world.set_fault_point(LETTERS_COMMITTED, None);

@@ -23,7 +23,7 @@ use millrace_runtime::{sleep, wall};
 
 use super::faults::Fault;
 use super::history::{CHECK_INTERVAL, HEAL, History, Summary};
-use super::nemesis::{FIRST_WALL, Nemesis};
+use super::nemesis::{Nemesis, START_WALL_TIME};
 use super::operator::Operator;
 use super::setting::{ClientContext, TOPIC};
 use super::transient_topics;
@@ -49,13 +49,13 @@ const DELIVERY_LIMIT: i16 = 3;
 const WORKERS_PER_PARTITION: usize = 2;
 
 /// The duration of the fault phase.
-const CHAOS: Duration = Duration::from_secs(4);
+const FAULT_PHASE: Duration = Duration::from_secs(4);
 
 /// The maximum interval between faults, in milliseconds.
-const FAULT_EVERY: u64 = 1_400;
+const MAX_FAULT_INTERVAL_MS: u64 = 1_400;
 
 /// Faults in addition to those of every workload.
-const MORE_FAULTS: [Fault; 5] = [
+const EXTRA_FAULTS: [Fault; 5] = [
     Fault::Restart,
     Fault::Overload,
     Fault::CrowdedDisk,
@@ -75,8 +75,9 @@ struct Queue {
 
 impl Queue {
     fn note(&self, result: Result<(), Violation>) {
-        let named = |it: Violation| Violation(format!("partition {}: {}", self.partition, it.0));
-        self.setting.note(result.map_err(named));
+        let with_partition =
+            |it: Violation| Violation(format!("partition {}: {}", self.partition, it.0));
+        self.setting.note(result.map_err(with_partition));
     }
 
     /// Returns a description of work that remains.
@@ -85,7 +86,7 @@ impl Queue {
         let unfinished = schedule
             .unfinished()
             .or_else(|| self.deliveries.borrow().unfinished(schedule.end()));
-        unfinished.map(|what| format!("partition {}: {what}", self.partition))
+        unfinished.map(|description| format!("partition {}: {description}", self.partition))
     }
 }
 
@@ -132,7 +133,7 @@ impl History {
         match fails_a_companion(seed) {
             true => self.fail_companion(&mut nemesis, random)?,
             false if loses_responses(seed) => self.lose_responses(&mut nemesis)?,
-            false => self.disturb_queues(&mut nemesis, random)?,
+            false => self.inject_queue_faults(&mut nemesis, random)?,
         }
         nemesis.end(&self.world);
         self.setting.is_quiet.set(true);
@@ -169,16 +170,18 @@ impl History {
     /// Starts a client whose wall clock equals the brokers'.
     fn timed_client(&self, client: impl Future<Output = ()> + 'static) -> Outcome<()> {
         let outcome = self.client(client);
-        self.world
-            .set_wall(ProcessId(self.last_client()), FIRST_WALL + self.world.age());
+        self.world.set_wall(
+            ProcessId(self.last_client()),
+            START_WALL_TIME + self.world.age(),
+        );
         outcome
     }
 
     fn create_queues(&self, has_delays: bool) -> Result<Vec<Rc<Queue>>, Violation> {
         for machine in &self.machines {
             self.world
-                .set_wall(machine.process, FIRST_WALL + self.world.age());
-            if machine.belongs() {
+                .set_wall(machine.process, START_WALL_TIME + self.world.age());
+            if machine.should_run() {
                 machine.start(&self.world);
             }
         }
@@ -195,7 +198,7 @@ impl History {
         Ok((0..PARTITIONS).map(queue).map(Rc::new).collect())
     }
 
-    fn disturb_queues(
+    fn inject_queue_faults(
         &self,
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
@@ -205,24 +208,24 @@ impl History {
             nemesis.inject_into_random(&self.world, Fault::AddedBroker);
             let operator = Operator {
                 setting: self.setting.clone(),
-                leaving: None,
+                decommissioning: None,
             };
             self.client(operator.move_replicas());
         }
         if random.u8(..3) == 0 {
-            self.set_ambushes(true);
+            self.set_isr_delays(true);
             nemesis.inject_into_random(&self.world, Fault::Restart);
         }
-        let end = self.world.age() + CHAOS;
+        let end = self.world.age() + FAULT_PHASE;
         while self.world.age() < end {
-            let next = Duration::from_millis(random.u64(..FAULT_EVERY));
-            self.lie_in_wait(self.world.age() + next, nemesis, random)?;
-            match MORE_FAULTS.get(random.usize(..3 * MORE_FAULTS.len())) {
+            let next = Duration::from_millis(random.u64(..MAX_FAULT_INTERVAL_MS));
+            self.advance_with_triggers(self.world.age() + next, nemesis, random)?;
+            match EXTRA_FAULTS.get(random.usize(..3 * EXTRA_FAULTS.len())) {
                 Some(fault) => nemesis.inject_into_random(&self.world, *fault),
                 None => nemesis.inject_fault(&self.world),
             }
         }
-        self.set_ambushes(false);
+        self.set_isr_delays(false);
         Ok(())
     }
 
@@ -233,13 +236,13 @@ impl History {
         end: Duration,
         unfinished: impl Fn() -> Option<String>,
     ) -> Result<(), Violation> {
-        while let Some(what) = unfinished() {
+        while let Some(description) = unfinished() {
             ensure!(
                 self.world.age() < end,
-                "{HEAL:?} after the last fault, {what}"
+                "{HEAL:?} after the last fault, {description}"
             );
             nemesis.heal_due(&self.world);
-            self.pass(5 * CHECK_INTERVAL)?;
+            self.advance(5 * CHECK_INTERVAL)?;
             self.restart_failed(nemesis)?;
         }
         Ok(())
@@ -250,7 +253,7 @@ impl History {
         let client = self.setting.client.clone();
         let deleted = self.client(retry(async move || try_delete(&client, TOPIC).await));
         self.wait_for(&deleted, end, "the topic was not deleted")?;
-        self.pass(5 * CHECK_INTERVAL)?;
+        self.advance(5 * CHECK_INTERVAL)?;
         let topics = self.topics(end)?;
         self.drain(nemesis, end, || {
             let mut machines = self.machines.iter();

@@ -36,7 +36,7 @@ pub(super) struct Record {
 
 pub(super) fn decode(mut batches: Bytes) -> Vec<Record> {
     let number = |bytes: Option<&[u8]>| std::str::from_utf8(bytes?).ok()?.parse::<u64>().ok();
-    let (mut all, mut scratch) = (Vec::new(), Decompressor::new());
+    let (mut decoded, mut scratch) = (Vec::new(), Decompressor::new());
     while let Some(bytes) = next_batch(&mut batches) {
         let batch = RecordBatch::check(&bytes).expect("the broker returns valid batches");
         for record in batch
@@ -50,14 +50,14 @@ pub(super) fn decode(mut batches: Bytes) -> Vec<Record> {
                     number(it.value)?,
                 ))
             });
-            all.push(Record {
+            decoded.push(Record {
                 offset: record.offset.0,
                 number: number(record.value).expect("the value is a number") as usize,
                 headers: headers.collect(),
             });
         }
     }
-    all
+    decoded
 }
 
 /// Sends one batch at a time until the quiet phase. Some batches are sent again after a success.
@@ -69,7 +69,7 @@ pub(super) async fn produce(queue: Rc<Queue>) {
         partition,
         is_idempotent: true,
     };
-    let (id, epoch) = producer.introduce().await;
+    let (id, epoch) = producer.init_producer_id().await;
     let (mut link, mut base_sequence) = (None, Sequence(0));
     while !setting.is_quiet.get() {
         let (numbers, batch) = build(
@@ -130,8 +130,12 @@ fn build(queue: &Queue, stamp: ProducerStamp) -> (Vec<usize>, Bytes) {
 }
 
 /// Returns the batch's base offset. The connection is kept only after a success.
-async fn send(queue: &Queue, kept: &mut Option<Link>, request: &ProduceRequest) -> Option<u64> {
-    let mut link = match kept.take() {
+async fn send(
+    queue: &Queue,
+    cached_link: &mut Option<Link>,
+    request: &ProduceRequest,
+) -> Option<u64> {
+    let mut link = match cached_link.take() {
         Some(link) => link,
         None => queue.setting.client.leader(TOPIC, queue.partition).await?.0,
     };
@@ -139,7 +143,7 @@ async fn send(queue: &Queue, kept: &mut Option<Link>, request: &ProduceRequest) 
     let outcome = &response.responses[0].partition_responses[0];
     let code = ErrorCode::from_i16(outcome.error_code);
     if code == ErrorCode::None {
-        *kept = Some(link);
+        *cached_link = Some(link);
         return Some(outcome.base_offset.unsigned_abs());
     }
     if !code.is_retriable() {

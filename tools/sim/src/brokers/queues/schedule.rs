@@ -6,13 +6,13 @@ use crate::trace::{Violation, ensure};
 /// The records of one idempotent producer, which numbers them from 0.
 #[derive(Default)]
 pub(super) struct Schedule {
-    sent: Vec<Sent>,
+    sent: Vec<SentRecord>,
     /// The record number at each offset that has been read.
     visible: Vec<usize>,
     last_without_delay: Option<usize>,
 }
 
-struct Sent {
+struct SentRecord {
     due_ms: Option<u64>,
     ticket: Option<u64>,
     offset: Option<u64>,
@@ -21,7 +21,7 @@ struct Sent {
 impl Schedule {
     /// Adds a record that must not be visible before `due_ms`, and returns its number.
     pub(super) fn send(&mut self, due_ms: Option<u64>) -> usize {
-        self.sent.push(Sent {
+        self.sent.push(SentRecord {
             due_ms,
             ticket: None,
             offset: None,
@@ -31,10 +31,10 @@ impl Schedule {
 
     /// Checks a ticket from a Produce response or a record header against all earlier ones.
     pub(super) fn ticket(&mut self, number: usize, ticket: u64) -> Result<(), Violation> {
-        let known = *self.sent[number].ticket.get_or_insert(ticket);
+        let recorded = *self.sent[number].ticket.get_or_insert(ticket);
         ensure!(
-            known == ticket,
-            "record {number} has tickets {known} and {ticket}"
+            recorded == ticket,
+            "record {number} has tickets {recorded} and {ticket}"
         );
         Ok(())
     }
@@ -52,10 +52,10 @@ impl Schedule {
             early_ms == 0,
             "record {number} is visible {early_ms} ms early"
         );
-        let known = *sent.offset.get_or_insert(offset);
+        let recorded = *sent.offset.get_or_insert(offset);
         ensure!(
-            known == offset,
-            "record {number} is at offsets {known} and {offset}"
+            recorded == offset,
+            "record {number} is at offsets {recorded} and {offset}"
         );
         Ok(())
     }

@@ -71,12 +71,12 @@ struct Session<'a> {
 
 impl Session<'_> {
     async fn poll(&mut self) -> Option<()> {
-        let mut held = self.fetch().await?;
-        if held.is_empty() {
+        let mut acquired = self.fetch().await?;
+        if acquired.is_empty() {
             return Some(());
         }
-        let outcome = self.process(&mut held).await;
-        for (offset, delivery) in held {
+        let outcome = self.process(&mut acquired).await;
+        for (offset, delivery) in acquired {
             self.queue
                 .note(self.queue.deliveries.borrow_mut().add(offset, delivery));
         }
@@ -117,7 +117,7 @@ impl Session<'_> {
     }
 
     fn deliveries(&self, data: ShareFetchPartitionData, requested_ms: u64) -> Vec<(u64, Delivery)> {
-        let (records, mut held) = (decode(data.records.into_bytes()), Vec::new());
+        let (records, mut acquired) = (decode(data.records.into_bytes()), Vec::new());
         for range in data.acquired_records {
             let delivery = Delivery {
                 count: range.delivery_count,
@@ -140,32 +140,32 @@ impl Session<'_> {
                             "offset {offset} is acquired without its record"
                         ))),
                     });
-                held.push((offset, delivery));
+                acquired.push((offset, delivery));
             }
         }
-        held
+        acquired
     }
 
-    async fn process(&mut self, held: &mut [(u64, Delivery)]) -> Option<()> {
+    async fn process(&mut self, acquired: &mut [(u64, Delivery)]) -> Option<()> {
         let setting = &self.queue.setting;
         let one_in = |count| !setting.is_quiet.get() && random().is_multiple_of(count);
         sleep_ms(random() % if one_in(30) { 2 * LOCK_MS } else { 60 }).await;
         let held_ms = now_ms();
         self.verify_epoch().await?;
-        let abandons = one_in(20);
-        for (_, delivery) in &mut *held {
+        let should_abandon = one_in(20);
+        for (_, delivery) in &mut *acquired {
             delivery.held_ms = Some(held_ms);
             delivery.verdict = match random() % 10 {
-                _ if abandons => None,
+                _ if should_abandon => None,
                 0 => Some(Verdict::Reject),
                 1 | 2 => Some(Verdict::Release),
                 _ => Some(Verdict::Accept),
             };
         }
-        self.acknowledge(held).await?;
+        self.acknowledge(acquired).await?;
         let confirmed_ms = now_ms();
         self.verify_epoch().await?;
-        for (_, delivery) in held {
+        for (_, delivery) in acquired {
             delivery.confirmed_ms = Some(confirmed_ms);
         }
         if one_in(60) {
@@ -175,8 +175,8 @@ impl Session<'_> {
     }
 
     /// Sends the verdicts. Returns `None` if there are none or they are not confirmed.
-    async fn acknowledge(&mut self, held: &[(u64, Delivery)]) -> Option<()> {
-        let batches = held.iter().map(|(offset, delivery)| {
+    async fn acknowledge(&mut self, acquired: &[(u64, Delivery)]) -> Option<()> {
+        let batches = acquired.iter().map(|(offset, delivery)| {
             Some(AcknowledgementBatch {
                 first_offset: offset.cast_signed(),
                 last_offset: offset.cast_signed(),
@@ -196,7 +196,7 @@ impl Session<'_> {
         tracing::debug!(
             at = now_ms(),
             self.queue.partition,
-            first = held[0].0,
+            first = acquired[0].0,
             code,
             "acknowledged"
         );

@@ -22,7 +22,7 @@ use crate::brokers::topics::{create, try_delete};
 const SEED: u64 = 2;
 
 /// The virtual time after which a wait fails.
-pub(super) const LIMIT: Duration = Duration::from_secs(600);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The interval at which the brokers are inspected.
 const STEP: Duration = Duration::from_millis(100);
@@ -58,12 +58,12 @@ impl Cluster {
 
     /// Counts the brokers' work for `operation`, less what they do in as much idle time.
     pub(super) fn count(&self, units: usize, operation: impl FnOnce(&Self)) -> Measurement {
-        self.until_quiet();
+        self.wait_until_idle();
         let started_at = self.world.age();
         counts::start(CLIENT);
         operation(self);
         let (mut counts, duration) = (counts::stop(), self.world.age() - started_at);
-        self.until_quiet();
+        self.wait_until_idle();
         let idle_time = duration.clamp(STEP, 20 * STEP);
         counts::start(CLIENT);
         self.world.run_for(idle_time);
@@ -85,7 +85,7 @@ impl Cluster {
             create(&client, TOPIC, partitions, replicas, &settings).await;
         })]);
         let knows_topic = |it: &Rc<Machine>| it.replicas(TOPIC).len() == self.shape.partitions;
-        self.until("all brokers know the topic", || {
+        self.wait_until("all brokers know the topic", || {
             self.machines.iter().all(knows_topic)
         });
     }
@@ -95,7 +95,7 @@ impl Cluster {
         let deletion = async move { assert!(try_delete(&client, TOPIC).await.is_some()) };
         self.finish(&[self.spawn(deletion)]);
         let is_empty = |it: &Rc<Machine>| it.disk().files(Path::new("/data/logs")).is_empty();
-        self.until("the logs are removed", || {
+        self.wait_until("the logs are removed", || {
             self.machines.iter().all(is_empty)
         });
     }
@@ -108,7 +108,7 @@ impl Cluster {
             requests::alter_configs(Resource::Topic, TOPIC, &settings),
         );
         self.world.run_for(50 * STEP);
-        self.until_quiet();
+        self.wait_until_idle();
     }
 
     /// Moves the follower of each partition to the third broker.
@@ -128,7 +128,7 @@ impl Cluster {
             ..AlterPartitionReassignmentsRequest::default()
         };
         self.call(0, request);
-        self.until("the replicas have moved", || {
+        self.wait_until("the replicas have moved", || {
             let mut pairs = before.iter().zip(self.partitions());
             pairs.all(|(old, new)| !new.state.replicas.contains(&old.state.replicas[1]))
         });
@@ -143,7 +143,7 @@ impl Cluster {
             self.world.cut(other.process, last.process);
         }
         let lacks_last = |it: &ReplicaView| !it.state.in_sync.contains(&last.id);
-        self.until("the ISR shrinks", || {
+        self.wait_until("the ISR shrinks", || {
             (others.iter()).all(|it| it.replicas(TOPIC).iter().all(lacks_last))
         });
     }
@@ -158,7 +158,7 @@ impl Cluster {
         machines
             .iter()
             .for_each(|it| it.begin_shutdown(&self.world));
-        self.until("the brokers stop", || {
+        self.wait_until("the brokers stop", || {
             let stopped = |it: &&Rc<Machine>| it.has_stopped(&self.world, &mut random);
             machines.iter().filter(stopped).count() == machines.len()
         });
@@ -176,11 +176,11 @@ impl Cluster {
                     && (!is_open || it.high_watermark.0 == end as u64)
             };
             let views = machine.replicas(TOPIC);
-            machine.serves().expect("the broker starts")
+            machine.is_serving().expect("the broker starts")
                 && (end == 0 || views.len() == self.shape.partitions)
                 && views.iter().all(is_complete)
         };
-        self.until("all replicas are in sync", || {
+        self.wait_until("all replicas are in sync", || {
             self.machines.iter().all(is_ready)
         });
     }
@@ -213,7 +213,7 @@ impl Cluster {
     #[track_caller]
     pub(super) fn finish<T>(&self, clients: &[Outcome<T>]) {
         for client in clients {
-            let is_done = self.world.run_until(LIMIT, || client.has_result());
+            let is_done = self.world.run_until(TIMEOUT, || client.has_result());
             assert!(is_done, "a client does not finish");
         }
     }
@@ -226,12 +226,12 @@ impl Cluster {
     }
 
     /// Waits until the brokers write no more than the probes of their disks.
-    fn until_quiet(&self) {
+    fn wait_until_idle(&self) {
         const WINDOW: Duration = Duration::from_secs(3);
         const PROBES: u64 = 7;
         let writes = |it: &Rc<Machine>| it.pace.take_totals().writes;
         let max_writes = || self.machines.iter().map(writes).max();
-        self.until("the disks are idle", || {
+        self.wait_until("the disks are idle", || {
             max_writes();
             self.world.run_for(WINDOW);
             max_writes() <= Some(PROBES)
@@ -239,10 +239,13 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn until(&self, what: &str, mut holds: impl FnMut() -> bool) {
-        let end = self.world.age() + LIMIT;
-        while !holds() {
-            assert!(self.world.age() < end, "timed out waiting until {what}");
+    fn wait_until(&self, description: &str, mut condition: impl FnMut() -> bool) {
+        let end = self.world.age() + TIMEOUT;
+        while !condition() {
+            assert!(
+                self.world.age() < end,
+                "timed out waiting until {description}"
+            );
             self.world.run_for(STEP);
         }
     }
@@ -253,6 +256,6 @@ pub(super) async fn connect(to: SocketAddr) -> Link {
 }
 
 pub(super) async fn call<R: Call>(link: &mut Link, version: i16, request: R) -> R::Response {
-    let response = link.call_within(version, request, LIMIT).await;
+    let response = link.call_within(version, request, TIMEOUT).await;
     response.expect("the broker responds")
 }

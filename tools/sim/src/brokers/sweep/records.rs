@@ -9,10 +9,10 @@ use millrace_kafka::{FetchRequest, ProduceRequest};
 use millrace_model::{BatchHeader, ErrorCode, Timestamp};
 use millrace_runtime::simulated::Outcome;
 
-use super::cluster::{Cluster, LIMIT, call, connect};
+use super::cluster::{Cluster, TIMEOUT, call, connect};
 use crate::brokers::client::PRODUCE;
 use crate::brokers::fetched::{FETCH, next_batch};
-use crate::brokers::nemesis::FIRST_WALL;
+use crate::brokers::nemesis::START_WALL_TIME;
 use crate::brokers::requests;
 use crate::brokers::setting::TOPIC;
 use crate::brokers::topics::code_of;
@@ -50,8 +50,10 @@ impl Cluster {
     pub(super) fn start_consumers(&self, offsets: Range<usize>) -> Vec<Outcome<()>> {
         let (partitions, clients) = (self.shape.partitions, self.shape.clients);
         let start = |client| {
-            let own = (client % partitions..partitions).step_by(clients);
-            let positions = own.map(|it| (it as i32, offsets.start as u64)).collect();
+            let assigned = (client % partitions..partitions).step_by(clients);
+            let positions = assigned
+                .map(|it| (it as i32, offsets.start as u64))
+                .collect();
             self.spawn(consume(
                 self.client.brokers[0],
                 positions,
@@ -67,21 +69,21 @@ impl Cluster {
         let time = round.map_or(-1, |it| timestamp(it).0);
         let request = requests::list_offsets(TOPIC, 0..self.shape.partitions as i32, -1, time);
         let response = self.call(LIST_OFFSETS, request);
-        for found in &response.topics[0].partitions {
-            assert_eq!(found.offset, offset as i64, "{found:?}");
+        for partition in &response.topics[0].partitions {
+            assert_eq!(partition.offset, offset as i64, "{partition:?}");
         }
     }
 }
 
 fn timestamp(round: usize) -> Timestamp {
-    Timestamp(FIRST_WALL.as_millis() as i64 - 100_000 + round as i64)
+    Timestamp(START_WALL_TIME.as_millis() as i64 - 100_000 + round as i64)
 }
 
 async fn produce(leader: SocketAddr, batches: Vec<(i32, Bytes)>, in_flight: usize) {
     let mut link = connect(leader).await;
     for step in 0..batches.len() + in_flight {
         if step >= in_flight {
-            let response = link.receive::<ProduceRequest>(PRODUCE, LIMIT).await;
+            let response = link.receive::<ProduceRequest>(PRODUCE, TIMEOUT).await;
             assert_eq!(response.as_ref().map(code_of), Ok(ErrorCode::None));
         }
         if let Some((partition, batch)) = batches.get(step) {
@@ -99,13 +101,13 @@ async fn produce(leader: SocketAddr, batches: Vec<(i32, Bytes)>, in_flight: usiz
 async fn consume(broker: SocketAddr, mut positions: BTreeMap<i32, u64>, end: u64) {
     let (mut link, mut changed) = (connect(broker).await, BTreeSet::new());
     let (mut session_id, mut session_epoch) = (0, 0);
-    let mut left: u64 = positions.values().map(|it| end - it).sum();
-    while left > 0 {
+    let mut remaining: u64 = positions.values().map(|it| end - it).sum();
+    while remaining > 0 {
         if session_id == 0 {
             (changed, session_epoch) = (positions.keys().copied().collect(), 0);
         }
-        let named = std::mem::take(&mut changed).into_iter();
-        let offsets = named.map(|it| (it, positions[&it].cast_signed()));
+        let requested = std::mem::take(&mut changed).into_iter();
+        let offsets = requested.map(|it| (it, positions[&it].cast_signed()));
         let request = FetchRequest {
             session_id,
             session_epoch,
@@ -123,7 +125,7 @@ async fn consume(broker: SocketAddr, mut positions: BTreeMap<i32, u64>, end: u64
                 let position = positions.entry(data.partition_index).or_default();
                 let header = BatchHeader::parse(&batch).expect("the batch is valid");
                 assert_eq!(header.base_offset.0, *position);
-                (*position, left) = (*position + 1, left - 1);
+                (*position, remaining) = (*position + 1, remaining - 1);
                 changed.insert(data.partition_index);
             }
         }

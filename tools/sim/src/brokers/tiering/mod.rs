@@ -69,14 +69,14 @@ pub fn healthy() -> Faults {
 }
 
 /// Changes the bucket's faults until the quiet phase.
-pub(super) async fn disturb(bucket: MemoryBucket, setting: ClientContext) {
+pub(super) async fn inject_faults(bucket: MemoryBucket, setting: ClientContext) {
     while !setting.is_quiet.get() {
         let note = |fault| setting.faults.borrow_mut().add(fault);
         bucket.set_faults(match random() % 8 {
             0 => {
                 note(Fault::BucketOutage);
                 Faults {
-                    away: true,
+                    is_unavailable: true,
                     ..healthy()
                 }
             }
@@ -166,10 +166,10 @@ impl History {
                 "broker {broker} does not evict {replica:?}"
             );
             nemesis.heal_due(&self.world);
-            self.pass(Duration::from_millis(200))?;
+            self.advance(Duration::from_millis(200))?;
             self.restart_failed(nemesis)?;
         }
-        remote.bucket.land_late_writes();
+        remote.bucket.apply_late_writes();
         for (_, replica, _) in replicas().filter(|(broker, it, _)| it.state.leader == Some(*broker))
         {
             remote.bucket.audit(replica.log).map_err(Violation)?;

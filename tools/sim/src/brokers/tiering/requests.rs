@@ -19,7 +19,7 @@ use crate::brokers::client::{CoordinatorType, Link, RESPONSE_TIMEOUT};
 use crate::brokers::coordinator::Coordinator;
 use crate::brokers::fetched::{FETCH, FetchParams, Fetched, IsolationLevel, partition_of};
 use crate::brokers::ledger::RecordId;
-use crate::brokers::nemesis::FIRST_WALL;
+use crate::brokers::nemesis::START_WALL_TIME;
 use crate::brokers::requests::{self, Resource};
 use crate::brokers::setting::TOPIC;
 
@@ -101,7 +101,7 @@ impl Script {
             producer_epoch: -1,
         };
         let Response::InitProducerId(producer) =
-            self.coordinate(id, INIT_PRODUCER_ID, request.into())
+            self.call_coordinator(id, INIT_PRODUCER_ID, request.into())
         else {
             panic!("expected an InitProducerId response");
         };
@@ -122,7 +122,7 @@ impl Script {
             producer_epoch: stamp.epoch.0,
             committed: result == TransactionResult::Commit,
         };
-        self.coordinate(id, END_TXN, request.into());
+        self.call_coordinator(id, END_TXN, request.into());
     }
 
     /// Sends one `read_committed` fetch to a broker.
@@ -172,14 +172,14 @@ impl Script {
             let data = self.fetch(broker, offsets.end);
             data.last_stable_offset < data.high_watermark
         };
-        let hangs = may_hang
+        let is_hung = may_hang
             && (0..10).all(|_| {
                 is_blocked() && {
-                    self.pass(Duration::from_secs(6));
+                    self.advance(Duration::from_secs(6));
                     true
                 }
             });
-        let view = match hangs {
+        let view = match is_hung {
             true => IsolationLevel::All,
             false => IsolationLevel::Committed,
         };
@@ -234,7 +234,7 @@ impl Script {
         }
     }
 
-    fn coordinate(&self, id: &'static str, version: i16, request: Request) -> Response {
+    fn call_coordinator(&self, id: &'static str, version: i16, request: Request) -> Response {
         self.retry("the coordinator responds", async move |client| {
             let mut coordinator = Coordinator::new(client, CoordinatorType::Transactions, id);
             let (response, code) = coordinator.call(version, request.clone()).await;
@@ -267,7 +267,7 @@ impl Script {
     /// Returns the virtual wall-clock time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        Timestamp((FIRST_WALL + self.world.age()).as_millis() as i64)
+        Timestamp((START_WALL_TIME + self.world.age()).as_millis() as i64)
     }
 
     /// Writes an encoded batch with `acks=all` and returns its offset.

@@ -20,7 +20,7 @@ use crate::brokers::setting::TOPIC;
 const BROKERS: u32 = 4;
 
 /// The virtual time after which a wait fails.
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The interval at which conditions are checked.
 const STEP: Duration = Duration::from_millis(5);
@@ -103,13 +103,13 @@ impl Script {
         of_broker: &str,
     ) -> [Self; 2] {
         let world = Rc::new(World::new(seed));
-        let of_both = "offsets.topic.num.partitions = 2\ndefault.replication.factor = 3";
-        let machines = Self::machines(seed, BROKERS, 1, of_both);
+        let shared_settings = "offsets.topic.num.partitions = 2\ndefault.replication.factor = 3";
+        let machines = Self::machines(seed, BROKERS, 1, shared_settings);
         let machines = machines.into_iter().map(Machine::into_source).collect();
         let source = Self::join(Rc::clone(&world), machines, seed, settings);
         source.create_topic(replicas, settings);
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/source.properties");
-        let of_broker = format!("mirror.sources = \"old={file}\"\n{of_both}\n{of_broker}");
+        let of_broker = format!("mirror.sources = \"old={file}\"\n{shared_settings}\n{of_broker}");
         let machines = Self::machines(seed, 3, 3, &of_broker);
         machines
             .iter()
@@ -172,27 +172,27 @@ impl Script {
     }
 
     /// Advances virtual time.
-    pub fn pass(&self, time: Duration) {
+    pub fn advance(&self, time: Duration) {
         self.world.run_until(time, || false);
     }
 
-    /// Advances virtual time until `holds` returns true.
+    /// Advances virtual time until `condition` returns true.
     #[track_caller]
-    pub fn until(&self, what: &str, mut holds: impl FnMut() -> bool) {
-        let end = self.world.age() + LIMIT;
+    pub fn until(&self, description: &str, mut condition: impl FnMut() -> bool) {
+        let end = self.world.age() + TIMEOUT;
         let replicas = || {
             self.machines
                 .iter()
                 .map(|it| it.replicas(TOPIC))
                 .collect::<Vec<_>>()
         };
-        while !holds() {
+        while !condition() {
             assert!(
                 self.world.age() < end,
-                "timed out waiting until {what}: {:?}",
+                "timed out waiting until {description}: {:?}",
                 replicas()
             );
-            self.pass(STEP);
+            self.advance(STEP);
         }
     }
 
@@ -246,7 +246,7 @@ impl Script {
     /// Returns the error that keeps a broker from starting.
     #[must_use]
     pub fn start_error(&self, broker: u32) -> Option<String> {
-        self.machine(broker).serves().err()
+        self.machine(broker).is_serving().err()
     }
 
     /// Cuts a broker's power and replaces its disk with an empty one.
@@ -268,7 +268,7 @@ impl Script {
     /// Restarts a broker that reports a log as read-only until a restart.
     pub fn restart_if_failed(&self, broker: u32) {
         let outcome = self.machine(broker).needs_restart(&self.world);
-        self.pass(STEP);
+        self.advance(STEP);
         if outcome.and_then(|it| it.take()) == Some(true) {
             self.stop(broker);
             self.restart(broker);
@@ -327,7 +327,7 @@ impl Script {
     /// Repeats a client's `attempt` until it returns a value.
     pub(in crate::brokers) fn retry<T: 'static>(
         &self,
-        what: &str,
+        description: &str,
         attempt: impl AsyncFn(&Client) -> Option<T> + 'static,
     ) -> T {
         let client = self.client.clone();
@@ -336,7 +336,7 @@ impl Script {
             ShardId(0),
             retry(async move || attempt(&client).await),
         );
-        self.until(what, || outcome.has_result());
+        self.until(description, || outcome.has_result());
         outcome.take().expect("the client has finished")
     }
 

@@ -19,7 +19,7 @@ enum Stop {
 
 /// The damaged brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Victims {
     /// One of three. Broker 1 leads at first, and broker 3 stops last.
     Replica(u32),
     /// All three, each in another segment.
@@ -32,12 +32,12 @@ struct Cell {
     target: Target,
     damage: Damage,
     stop: Stop,
-    place: Place,
+    victims: Victims,
     topic: Topic,
 }
 
 fn cells() -> Vec<Cell> {
-    use {Place::*, Stop::*, Topic::*};
+    use {Stop::*, Topic::*, Victims::*};
     let mut cells = Vec::new();
     for target in Target::ALL {
         for damage in Damage::ALL {
@@ -51,12 +51,12 @@ fn cells() -> Vec<Cell> {
                     Tiered,
                     Consumed,
                 ] {
-                    let places = [Replica(1), Replica(2), Replica(3), AllReplicas, Standalone];
-                    cells.extend(places.map(|place| Cell {
+                    let victim_sets = [Replica(1), Replica(2), Replica(3), AllReplicas, Standalone];
+                    cells.extend(victim_sets.map(|victims| Cell {
                         target,
                         damage,
                         stop,
-                        place,
+                        victims,
                         topic,
                     }));
                 }
@@ -75,16 +75,16 @@ impl Cell {
             Target::HighWatermarks => is_stopped && self.topic == Topic::Plain,
             _ => true,
         };
-        let has_place = match self.place {
-            Place::Replica(_) => true,
+        let has_victims = match self.victims {
+            Victims::Replica(_) => true,
             _ if self.stop == Stop::OneStopped => false,
-            Place::AllReplicas => self.target == Target::Segment(0),
-            Place::Standalone => true,
+            Victims::AllReplicas => self.target == Target::Segment(0),
+            Victims::Standalone => true,
         };
         // The other kinds of damage replace a file, which a broker that has it open does not notice.
         let is_in_place = matches!(self.damage, Damage::Flipped(_) | Damage::Unreadable);
         has_file
-            && has_place
+            && has_victims
             && (self.stop != Stop::Running
                 || is_in_place
                 || matches!(self.target, Target::Segment(_)))
@@ -96,34 +96,34 @@ fn run(number: usize, cell: Cell) {
         target,
         damage,
         stop,
-        place,
+        victims,
         topic,
     } = cell;
     let mut random = fastrand::Rng::with_seed(number as u64);
     let seed = 2 * number as u64 + u64::from(target != Target::Journal && random.bool());
-    let mut cluster = match place {
-        Place::Standalone => Cluster::start_on(&[1], seed, topic, "1"),
+    let mut cluster = match victims {
+        Victims::Standalone => Cluster::start_on(&[1], seed, topic, "1"),
         _ => Cluster::start(seed, topic, if random.bool() { "1" } else { "2" }),
     };
     let log = cluster.script.metadata().log;
     for &broker in cluster.brokers {
         match stop {
-            Stop::OneStopped if place == Place::Replica(broker) => cluster.script.stop(broker),
+            Stop::OneStopped if victims == Victims::Replica(broker) => cluster.script.stop(broker),
             Stop::AllStopped => cluster.script.stop(broker),
             Stop::AllKilled => cluster.script.crash(broker),
             Stop::Running | Stop::OneStopped => {}
         }
     }
     let flushed = standalone::intact_offsets(&cluster.script.disk(1), log, super::ALL_LOGS);
-    match place {
-        Place::Replica(broker) if cluster.damage(broker, target, damage) => cluster.check(),
-        Place::AllReplicas => {
+    match victims {
+        Victims::Replica(broker) if cluster.damage(broker, target, damage) => cluster.check(),
+        Victims::AllReplicas => {
             for (segment, broker) in REPLICAS.into_iter().enumerate() {
                 cluster.damage(broker, Target::Segment(segment), damage);
             }
             cluster.check();
         }
-        Place::Standalone if cluster.damage(1, target, damage) => {
+        Victims::Standalone if cluster.damage(1, target, damage) => {
             let outcome = standalone::check(&cluster, log, target, damage, &flushed);
             // Without current high watermarks, the end of a log can disappear without a trace.
             let has_high_watermarks = stop != Stop::AllKilled && target != Target::WholeDisk;
@@ -140,7 +140,7 @@ fn run(number: usize, cell: Cell) {
             );
         }
         // The disk has no such file.
-        Place::Replica(_) | Place::Standalone => {}
+        Victims::Replica(_) | Victims::Standalone => {}
     }
 }
 
@@ -174,7 +174,7 @@ fn a_leader_whose_segments_are_all_empty_skips_none_of_them() {
         target: Target::WholeLog,
         damage: Damage::Emptied,
         stop: Stop::AllStopped,
-        place: Place::Replica(3),
+        victims: Victims::Replica(3),
         topic: Topic::Large,
     };
     run(3247, cell);

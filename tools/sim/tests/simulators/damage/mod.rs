@@ -37,7 +37,7 @@ struct Cluster {
     values: Vec<u64>,
     end: u64,
     /// The disks before the last records were written.
-    older: Vec<Snapshot>,
+    older_disks: Vec<Snapshot>,
 }
 
 impl Cluster {
@@ -71,15 +71,15 @@ impl Cluster {
             brokers,
             values: Vec::new(),
             end: 0,
-            older: Vec::new(),
+            older_disks: Vec::new(),
         };
         for _ in 0..3 {
             cluster.write(3, 10);
-            cluster.script.pass(Duration::from_millis(600));
+            cluster.script.advance(Duration::from_millis(600));
         }
         cluster.script.configure(&[("segment.ms", "3600000")]);
         cluster.write(3, if topic == Topic::Large { 4000 } else { 10 });
-        cluster.older = brokers
+        cluster.older_disks = brokers
             .iter()
             .map(|it| files::snapshot(&cluster.script.disk(*it)))
             .collect();
@@ -114,22 +114,22 @@ impl Cluster {
     }
 
     fn damage(&self, broker: u32, target: Target, damage: Damage) -> bool {
-        let older = &self.older[broker as usize - 1];
+        let older = &self.older_disks[broker as usize - 1];
         files::apply(&self.script.disk(broker), ALL_LOGS, target, damage, older)
     }
 
     /// Starts the brokers that are down, and checks that each replica serves all records.
     fn check(&mut self) {
         REPLICAS.iter().for_each(|it| self.script.restart(*it));
-        self.script.pass(Duration::from_secs(3));
+        self.script.advance(Duration::from_secs(3));
         for broker in REPLICAS {
             while let Some(error) = self.script.start_error(broker) {
                 // Follow the advice in the message.
-                let target = Target::to_move_away(&error).expect(&error);
+                let target = Target::files_to_move(&error).expect(&error);
                 self.script.crash(broker);
                 assert!(self.damage(broker, target, Damage::Missing), "{error}");
                 self.script.restart(broker);
-                self.script.pass(Duration::from_secs(1));
+                self.script.advance(Duration::from_secs(1));
             }
         }
         if self.topic == Topic::Consumed {

@@ -12,7 +12,7 @@ use millrace_storage::planted as storage;
 use super::standalone::intact_offsets;
 use super::{ALL_LOGS, Cluster, Damage, REPLICAS, Script, Target, Topic, files};
 
-fn passes_unless(plant: fn(), scenario: impl Fn() + Send + 'static) {
+fn assert_fails_only_with_fault(plant: fn(), scenario: impl Fn() + Send + 'static) {
     scenario();
     let planted = std::thread::spawn(move || {
         plant();
@@ -31,7 +31,7 @@ fn stopped(topic: Topic, min_in_sync: &str) -> Cluster {
 
 #[test]
 fn a_missing_first_segment_is_not_a_deletion() {
-    passes_unless(
+    assert_fails_only_with_fault(
         || storage::plant(Some(storage::Planted::StartInferredFromFiles)),
         || {
             let mut cluster = Cluster::start(1, Topic::Plain, "2");
@@ -50,13 +50,13 @@ fn a_rolled_back_leader_waits_for_a_second_replica() {
         (Topic::Delayed, Damage::Older),
         (Topic::Large, Damage::Missing),
     ] {
-        passes_unless(
+        assert_fails_only_with_fault(
             || engine::plant(Some(engine::Planted::LogsNotCompared)),
             move || {
                 let mut cluster = stopped(topic, "2");
                 assert!(cluster.damage(3, Target::WholeLog, damage));
                 [1, 3].iter().for_each(|it| cluster.script.restart(*it));
-                cluster.script.pass(Duration::from_secs(5));
+                cluster.script.advance(Duration::from_secs(5));
                 assert_ne!(cluster.script.metadata().state.leader, Some(BrokerId(2)));
                 cluster.check();
             },
@@ -87,7 +87,7 @@ fn a_rolled_back_leader_serves_no_deleted_record() {
         cluster.script.reassign(&[3, 2, 1]);
         let leader = cluster.script.metadata().state.leader.unwrap();
         assert_eq!(cluster.script.delete_records(leader.0, 15), ErrorCode::None);
-        cluster.script.pass(Duration::from_secs(1));
+        cluster.script.advance(Duration::from_secs(1));
         REPLICAS.iter().for_each(|it| cluster.script.stop(*it));
         assert!(cluster.damage(3, Target::LogStart, damage));
         cluster.values.drain(..20);
@@ -120,7 +120,7 @@ fn a_rolled_back_leader_adopts_a_log_that_starts_at_or_after_its_end() {
             }
             let leader = script.metadata().state.leader.unwrap();
             assert_eq!(script.delete_records(leader.0, start), ErrorCode::None);
-            script.pass(Duration::from_secs(3));
+            script.advance(Duration::from_secs(3));
             REPLICAS.iter().for_each(|it| script.stop(*it));
             let (target, damage) = (Target::WholeLog, Damage::Older);
             assert!(files::apply(
@@ -157,18 +157,18 @@ fn an_emptied_log_leads_beside_an_older_one_that_has_diverged() {
         let (disk, target) = (script.disk(broker), Target::WholeDisk);
         assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, older));
     };
-    let behind = files::snapshot(&script.disk(2));
+    let lagging = files::snapshot(&script.disk(2));
     script.produce(10..40);
     let diverged = files::snapshot(&script.disk(3));
     // Both disks lose those records, and a later epoch reuses some of their offsets.
     [2, 3].iter().for_each(|it| script.crash(*it));
-    restore(2, &behind);
+    restore(2, &lagging);
     restore(3, &shorter);
     [2, 3].iter().for_each(|it| script.restart(*it));
     assert_eq!(script.produce(40..50), 10);
     let leader = script.metadata().state.leader.unwrap();
     assert_eq!(script.delete_records(leader.0, 20), ErrorCode::None);
-    script.pass(Duration::from_secs(1));
+    script.advance(Duration::from_secs(1));
     [2, 3].iter().for_each(|it| script.stop(*it));
     restore(3, &diverged);
     [2, 3].iter().for_each(|it| script.restart(*it));
@@ -184,13 +184,13 @@ fn a_rolled_back_leader_waits_for_the_repair_of_the_other_replicas() {
     assert!(cluster.damage(2, Target::ActiveSegment, Damage::Flipped(55)));
     assert!(cluster.damage(1, Target::ActiveSegment, Damage::Flipped(75)));
     [3, 2].iter().for_each(|it| cluster.script.restart(*it));
-    cluster.script.pass(Duration::from_secs(40));
+    cluster.script.advance(Duration::from_secs(40));
     cluster.check();
 }
 
 #[test]
 fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
-    passes_unless(
+    assert_fails_only_with_fault(
         || engine::plant(Some(engine::Planted::LogsNotCompared)),
         || {
             for damage in [Damage::Missing, Damage::Flipped(99)] {
@@ -204,7 +204,7 @@ fn a_leader_with_a_damaged_journal_does_not_truncate_the_others() {
                 assert!(cluster.damage(1, Target::Journal, damage));
                 // Broker 2 is not eligible, so broker 1 is elected.
                 [1, 2].iter().for_each(|it| cluster.script.restart(*it));
-                cluster.script.pass(Duration::from_secs(5));
+                cluster.script.advance(Duration::from_secs(5));
                 cluster.check();
             }
         },
@@ -236,7 +236,7 @@ fn different_damage_on_all_replicas_loses_no_record() {
 
 #[test]
 fn two_damaged_replicas_restore_an_empty_one() {
-    passes_unless(
+    assert_fails_only_with_fault(
         || engine::plant(Some(engine::Planted::DamageNotRebuilt)),
         || {
             let mut cluster = stopped(Topic::Plain, "2");
@@ -253,7 +253,7 @@ fn the_scrubber_repairs_each_copy_before_the_next_is_damaged() {
     let mut cluster = Cluster::start(1, Topic::Plain, "2");
     for broker in REPLICAS {
         assert!(cluster.damage(broker, Target::Segment(1), Damage::Flipped(50)));
-        cluster.script.pass(Duration::from_secs(4));
+        cluster.script.advance(Duration::from_secs(4));
     }
     REPLICAS.iter().for_each(|it| cluster.script.crash(*it));
     cluster.check();
@@ -287,11 +287,13 @@ fn records_that_an_unclean_leader_lacks_are_set_aside() {
     script.restart(2);
     script.until_in_sync(&[2, 3]);
     let files = files::snapshot(&script.disk(2));
-    let kept = files
+    let backup = files
         .iter()
         .find(|(path, _)| path.ends_with("10-30-0.committed"));
-    let frame =
-        millrace_model::Frame::check_stored(kept.unwrap().1, script.metadata().log.checksum_seed());
+    let frame = millrace_model::Frame::check_stored(
+        backup.unwrap().1,
+        script.metadata().log.checksum_seed(),
+    );
     assert_eq!(frame.unwrap().header().record_count, 20);
 }
 
@@ -323,8 +325,11 @@ fn a_damaged_replica_sets_aside_the_records_that_an_unclean_leader_lacks() {
     script.restart(2);
     script.until_in_sync(&[2, 3]);
     let files = files::snapshot(&script.disk(2));
-    let kept = files.iter().find(|it| it.0.ends_with("0-60-0.committed"));
-    let (mut rest, mut offsets) = (&kept.expect("the records are set aside").1[..], Vec::new());
+    let backup = files.iter().find(|it| it.0.ends_with("0-60-0.committed"));
+    let (mut rest, mut offsets) = (
+        &backup.expect("the records are set aside").1[..],
+        Vec::new(),
+    );
     while let Ok(frame) = millrace_model::Frame::check_stored(rest, log.checksum_seed()) {
         offsets.extend(frame.header().base_offset.0..frame.header().next_offset().0);
         rest = &rest[frame.len()..];
@@ -358,7 +363,7 @@ fn a_committed_log_that_diverges_from_its_start_is_set_aside() {
     script.until_in_sync(&[2, 3]);
     let empty = files::snapshot(&script.disk(2));
     script.produce(0..10);
-    script.pass(Duration::from_secs(2));
+    script.advance(Duration::from_secs(2));
     script.stop(3);
     script.until_in_sync(&[2]);
     script.stop(2);
@@ -375,13 +380,13 @@ fn a_committed_log_that_diverges_from_its_start_is_set_aside() {
     script.restart(3);
     script.until_in_sync(&[2, 3]);
     let paths = Vec::from_iter(files::snapshot(&script.disk(3)).into_keys());
-    let is_kept = paths.iter().any(|it| it.ends_with("0-10-0.committed"));
-    assert!(is_kept, "{paths:?}");
+    let has_backup = paths.iter().any(|it| it.ends_with("0-10-0.committed"));
+    assert!(has_backup, "{paths:?}");
 }
 
 #[test]
 fn logs_survive_the_loss_of_all_metadata() {
-    passes_unless(
+    assert_fails_only_with_fault(
         || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
         || {
             let cluster = stopped(Topic::Plain, "2");
@@ -395,7 +400,7 @@ fn logs_survive_the_loss_of_all_metadata() {
                 .iter()
                 .for_each(|it| cluster.script.lose_disk(*it));
             REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
-            cluster.script.pass(Duration::from_secs(20));
+            cluster.script.advance(Duration::from_secs(20));
             assert_eq!(segments(), before);
         },
     );
@@ -422,7 +427,7 @@ fn the_only_replica_is_repaired_from_the_bucket() {
             &[].into()
         ));
         script.restart(2);
-        script.pass(Duration::from_secs(5));
+        script.advance(Duration::from_secs(5));
         assert_eq!(script.read(2, 0..40), Vec::from_iter(0..40));
     }
 }
@@ -430,7 +435,7 @@ fn the_only_replica_is_repaired_from_the_bucket() {
 #[test]
 fn a_rolled_back_voter_and_a_lagging_one_do_not_outvote_the_third() {
     use millrace_replication::planted::{Planted, plant};
-    passes_unless(
+    assert_fails_only_with_fault(
         || plant(Some(Planted::RestartTrustsMajority)),
         || {
             let mut cluster = Cluster::start(1, Topic::Plain, "2");
@@ -439,7 +444,7 @@ fn a_rolled_back_voter_and_a_lagging_one_do_not_outvote_the_third() {
             [1, 2].iter().for_each(|it| cluster.script.crash(*it));
             assert!(cluster.damage(1, Target::WholeDisk, Damage::Older));
             [1, 3].iter().for_each(|it| cluster.script.restart(*it));
-            cluster.script.pass(Duration::from_millis(1200));
+            cluster.script.advance(Duration::from_millis(1200));
             cluster.check();
         },
     );
@@ -455,7 +460,7 @@ fn with_frequent_snapshots(seed: u64, replicas: &[u32]) -> Script {
 }
 
 /// Changes the metadata until only a snapshot can update a broker that is away.
-fn outrun_absent_brokers(script: &Script) {
+fn force_snapshot_catch_up(script: &Script) {
     for days in 1..40 {
         let retention = (days * 86_400_000_u64).to_string();
         script.configure(&[("delete.retention.ms", &retention)]);
@@ -465,14 +470,14 @@ fn outrun_absent_brokers(script: &Script) {
 #[test]
 fn a_snapshot_of_rolled_back_voters_removes_no_log() {
     for (seed, stays_up) in [(1, false), (1, true), (2, false), (2, true)] {
-        passes_unless(
+        assert_fails_only_with_fault(
             || engine::plant(Some(engine::Planted::UnknownLogsRemoved)),
             move || {
                 // The older metadata may record a removal from broker 3, before its new assignment.
                 let script = with_frequent_snapshots(seed, &[if seed == 1 { 2 } else { 3 }]);
                 script.reassign(&[2]);
                 script.until_in_sync(&[2]);
-                script.pass(Duration::from_secs(1));
+                script.advance(Duration::from_secs(1));
                 let log = script.metadata().log;
                 let older = [1, 2].map(|it| files::snapshot(&script.disk(it)));
                 script.reassign(&[3]);
@@ -489,8 +494,8 @@ fn a_snapshot_of_rolled_back_voters_removes_no_log() {
                     assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, older));
                 }
                 [1, 2].iter().for_each(|it| script.restart(*it));
-                script.pass(Duration::from_secs(10));
-                outrun_absent_brokers(&script);
+                script.advance(Duration::from_secs(10));
+                force_snapshot_catch_up(&script);
                 match stays_up {
                     true => script.world.resume(ProcessId(3)),
                     false => script.restart(3),
@@ -499,12 +504,12 @@ fn a_snapshot_of_rolled_back_voters_removes_no_log() {
                     let view = script.view(3);
                     view.is_some_and(|it| it.state.replicas == [BrokerId(2)])
                 });
-                script.pass(Duration::from_secs(10));
+                script.advance(Duration::from_secs(10));
                 script.crash(3);
                 script.restart(3);
-                script.pass(Duration::from_secs(10));
-                let kept = intact_offsets(&script.disk(3), log, ALL_LOGS);
-                assert_eq!(kept, (0..10).collect());
+                script.advance(Duration::from_secs(10));
+                let intact = intact_offsets(&script.disk(3), log, ALL_LOGS);
+                assert_eq!(intact, (0..10).collect());
             },
         );
     }
@@ -517,14 +522,14 @@ fn a_reassignment_that_only_a_snapshot_shows_removes_the_log() {
     script.produce(0..10);
     REPLICAS.iter().for_each(|it| script.crash(*it));
     [1, 2].iter().for_each(|it| script.restart(*it));
-    script.pass(Duration::from_secs(10));
+    script.advance(Duration::from_secs(10));
     script.reassign(&[2]);
-    outrun_absent_brokers(&script);
-    let kept = || intact_offsets(&script.disk(3), log, ALL_LOGS);
-    assert_eq!(kept(), (0..10).collect());
+    force_snapshot_catch_up(&script);
+    let intact = || intact_offsets(&script.disk(3), log, ALL_LOGS);
+    assert_eq!(intact(), (0..10).collect());
     script.restart(3);
-    script.pass(Duration::from_secs(10));
-    assert_eq!(kept(), [].into());
+    script.advance(Duration::from_secs(10));
+    assert_eq!(intact(), [].into());
 }
 
 #[test]
@@ -532,13 +537,13 @@ fn an_open_log_that_one_snapshot_removes_and_assigns_is_marked_as_kept() {
     let script = with_frequent_snapshots(1, &[2, 3]);
     script.produce(0..10);
     script.world.pause(ProcessId(3));
-    script.pass(Duration::from_secs(10));
+    script.advance(Duration::from_secs(10));
     script.reassign(&[2]);
     script.reassign(&[2, 3]);
-    outrun_absent_brokers(&script);
+    force_snapshot_catch_up(&script);
     script.world.resume(ProcessId(3));
     script.until_in_sync(&[2, 3]);
-    script.pass(Duration::from_secs(1));
+    script.advance(Duration::from_secs(1));
     let mut paths = files::snapshot(&script.disk(3)).into_keys();
     assert!(paths.any(|it| it.extension().is_some_and(|it| it == "kept")));
 }
@@ -554,7 +559,7 @@ fn a_leader_that_cannot_open_a_log_is_replaced() {
         let blocker = std::path::Path::new(&folder).join("lost-records");
         block_on(disk.create_dir_all(&blocker)).unwrap();
         REPLICAS.iter().for_each(|it| cluster.script.restart(*it));
-        cluster.script.pass(Duration::from_secs(20));
+        cluster.script.advance(Duration::from_secs(20));
         cluster.script.configure(&[("min.insync.replicas", "2")]);
         cluster.write(1, 10);
         block_on(disk.remove_dir_all(&blocker)).unwrap();
@@ -567,7 +572,7 @@ fn a_repaired_leader_without_a_successor_leads_again() {
     let settings = [("remote.storage.enable", "false")];
     let script = Script::start_with(1, &[2, 3], &settings, "log.scrub.interval.ms = 200");
     script.produce(0..10);
-    script.pass(Duration::from_secs(1));
+    script.advance(Duration::from_secs(1));
     script.produce(10..20);
     // The leader finds the damage and stops, but its resignation arrives after the follower is gone.
     script.crash(3);
@@ -579,12 +584,12 @@ fn a_repaired_leader_without_a_successor_leads_again() {
         Damage::Flipped(0),
         &[].into()
     ));
-    script.pass(Duration::from_secs(2));
+    script.advance(Duration::from_secs(2));
     script.world.pause(ProcessId(2));
     script.restart(1);
-    script.pass(Duration::from_millis(800));
+    script.advance(Duration::from_millis(800));
     script.world.resume(ProcessId(2));
-    script.pass(Duration::from_secs(5));
+    script.advance(Duration::from_secs(5));
     script.restart(3);
     script.produce(20..30);
     assert_eq!(script.read(2, 0..30), Vec::from_iter(0..30));

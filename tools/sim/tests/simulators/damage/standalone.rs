@@ -15,7 +15,7 @@ pub(super) enum Outcome {
     ReportedLoss,
     SilentLoss,
     /// The broker does not start or does not know the topic, and has deleted nothing.
-    Kept,
+    Preserved,
 }
 
 /// `flushed` has the offsets that were in the log's own files, whose space in the journal is free.
@@ -30,7 +30,7 @@ pub(super) fn check(
     let intact = &intact_offsets(&script.disk(1), log, ALL_LOGS)
         | &(&intact_offsets(&script.disk(1), log, "/") - flushed);
     script.restart(1);
-    script.pass(Duration::from_secs(5));
+    script.advance(Duration::from_secs(5));
     if damage == Damage::Unreadable {
         // The errors turn out to be temporary, so nothing may be lost.
         script.crash(1);
@@ -49,7 +49,7 @@ pub(super) fn check(
             intact_offsets(&script.disk(1), log, "/").is_superset(&intact),
             "records were deleted"
         );
-        return Outcome::Kept;
+        return Outcome::Preserved;
     }
     script.restart_if_failed(1);
     // The partition accepts writes, and its readers reach them.
@@ -59,7 +59,7 @@ pub(super) fn check(
     let may_hang = target == Target::WholeDisk && damage == Damage::Cut;
     let mut served = BTreeSet::new();
     script.until("the new record is served", || {
-        script.pass(Duration::from_secs(1));
+        script.advance(Duration::from_secs(1));
         served.extend(script.read_remaining(1, 0..script.metadata().high_watermark.0, may_hang));
         served.contains(&new)
     });
@@ -86,8 +86,8 @@ pub(super) fn check(
 /// Returns the offsets of the log's valid frames in any file below `folder`.
 pub(super) fn intact_offsets(disk: &MemoryDisk, log: LogId, folder: &str) -> BTreeSet<u64> {
     let mut offsets = BTreeSet::new();
-    let all = files::snapshot(disk);
-    for (_, bytes) in all.iter().filter(|(path, _)| path.starts_with(folder)) {
+    let snapshot = files::snapshot(disk);
+    for (_, bytes) in snapshot.iter().filter(|(path, _)| path.starts_with(folder)) {
         for at in (0..bytes.len())
             .step_by(FRAME_ALIGN)
             .filter(|at| bytes[*at] == b'M')

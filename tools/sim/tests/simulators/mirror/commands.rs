@@ -16,7 +16,7 @@ fn delete_topic(cluster: &Script) {
         ..DeleteTopicsRequest::default()
     };
     cluster.call(1, 5, request);
-    cluster.pass(SECOND);
+    cluster.advance(SECOND);
 }
 
 fn problems(pair: &Pair) -> String {
@@ -113,7 +113,7 @@ fn access_rules_arrive_first_and_outlast_a_source_that_is_empty() {
     target.until("the quota is copied", || has_quota(target));
     delete_topic(source);
     set_quota(source, true);
-    target.pass(40 * SECOND);
+    target.advance(40 * SECOND);
     assert!(has_quota(target));
     assert!(problems(&pair).contains("no ACL or quota is removed"));
 }
@@ -144,7 +144,7 @@ fn a_topic_is_not_copied_without_its_acls() {
         ..CreateTopicsRequest::default()
     };
     source.call(1, 5, request);
-    target.pass(40 * SECOND);
+    target.advance(40 * SECOND);
     assert!(
         problems(&pair).contains("add this ACL"),
         "{}",
@@ -154,7 +154,7 @@ fn a_topic_is_not_copied_without_its_acls() {
     assert!(promotion.waiting.unwrap().contains("User:guest"));
     assert_eq!(topic_count(), 1);
     deny(target, READ);
-    target.pass(40 * SECOND);
+    target.advance(40 * SECOND);
     assert_eq!(topic_count(), 2);
 }
 
@@ -164,10 +164,10 @@ fn a_group_that_is_behind_its_source_is_reported() {
     let Pair { source, target } = &pair;
     commit(source, 3);
     commit(target, 5);
-    target.pass(12 * SECOND);
+    target.advance(12 * SECOND);
     assert_eq!(problems(&pair), "");
     commit(source, 8);
-    target.pass(12 * SECOND);
+    target.advance(12 * SECOND);
     assert!(problems(&pair).contains("behind the source's"));
     assert_eq!(pair.promote().outdated_groups, [GROUP]);
 }
@@ -192,7 +192,7 @@ fn a_promotion_adds_the_topics_that_the_mirror_has_not_seen() {
 fn a_source_that_does_not_respond_counts_as_lag() {
     let pair = started(5, &[]);
     let Pair { source, target } = &pair;
-    target.pass(60 * SECOND);
+    target.advance(60 * SECOND);
     (1..=source.broker_count()).for_each(|it| source.pause(it));
     let status = pair.status();
     assert!((2_000..10_000).contains(&status.lag_ms), "{status:?}");
@@ -207,8 +207,8 @@ fn an_unfinished_first_copy_is_reported() {
     let pair = Pair::start(6, &[], "mirror.max.bytes.per.second = 1000");
     (0..20).for_each(|it| assert_eq!(pair.source.produce(100 * it..100 * it + 100), 100 * it));
     pair.create(&[]);
-    assert!(pair.until_status(|it| it.copied > 0).is_first_copy);
-    assert!(!pair.until_caught_up().is_first_copy);
+    assert!(pair.wait_for_status(|it| it.copied > 0).is_first_copy);
+    assert!(!pair.wait_until_caught_up().is_first_copy);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn partitions_that_a_paused_copy_lacks_are_reported() {
         validate_only: false,
     };
     pair.source.call(1, 3, request);
-    let status = pair.until_status(|it| it.missing_partitions == 2);
+    let status = pair.wait_for_status(|it| it.missing_partitions == 2);
     assert!(status.problem.unwrap().contains("has 3 partitions"));
     pair.promote();
     assert_eq!(pair.status().partitions, 3);

@@ -54,8 +54,8 @@ fn run(number: usize, cell: Cell) {
     let Pair { source, target } = &pair;
     let write = |values: std::ops::Range<u64>| {
         source.produce(values);
-        pair.until_caught_up();
-        target.pass(SECOND);
+        pair.wait_until_caught_up();
+        target.advance(SECOND);
     };
     // The copy begins with a gap, and has an aborted transaction.
     source.produce(0..10);
@@ -79,15 +79,18 @@ fn run(number: usize, cell: Cell) {
     let apply = |file, damage| files::apply(&target.disk(broker), ALL_LOGS, file, damage, &older);
     apply(cell.file, cell.damage);
     BROKERS.into_iter().for_each(|it| target.restart(it));
-    target.pass(5 * SECOND);
+    target.advance(5 * SECOND);
     while let Some(error) = target.start_error(broker) {
         target.crash(broker);
         assert!(
-            apply(Target::to_move_away(&error).expect(&error), Damage::Missing),
+            apply(
+                Target::files_to_move(&error).expect(&error),
+                Damage::Missing
+            ),
             "{error}"
         );
         target.restart(broker);
-        target.pass(SECOND);
+        target.advance(SECOND);
     }
     assert_eq!(batches(source, 10), batches(target, 10));
     assert_eq!(bounds(source), bounds(target));

@@ -116,7 +116,7 @@ impl Source {
             }
         });
         pair.create(&[]);
-        pair.until_caught_up();
+        pair.wait_until_caught_up();
         source
     }
 
@@ -208,10 +208,10 @@ impl Source {
             }
             Request::Fetch(request) => {
                 self.fetches += 1;
-                let wanted = request.topics.iter().flat_map(|it| &it.partitions);
+                let requested = request.topics.iter().flat_map(|it| &it.partitions);
                 let responses = vec![FetchableTopicResponse {
                     topic: Script::TOPIC.into(),
-                    partitions: wanted
+                    partitions: requested
                         .map(|it| self.logs[it.partition as usize].fetch(it))
                         .collect(),
                     ..Default::default()
@@ -252,8 +252,8 @@ impl Source {
 }
 
 #[track_caller]
-fn until_problem(pair: &Pair, cause: &str) -> TopicStatus {
-    pair.until_status(|it| it.problem.as_ref().is_some_and(|it| it.contains(cause)))
+fn wait_for_problem(pair: &Pair, cause: &str) -> TopicStatus {
+    pair.wait_for_status(|it| it.problem.as_ref().is_some_and(|it| it.contains(cause)))
 }
 
 #[test]
@@ -270,25 +270,25 @@ fn an_old_format_a_bad_crc_and_a_missing_marker_fail_only_their_partitions() {
     let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
     source.borrow_mut().logs[3].batches.push(batch);
-    until_problem(&pair, "partition 3: the transaction at offset 5");
+    wait_for_problem(&pair, "partition 3: the transaction at offset 5");
     source.borrow_mut().logs[2].append(None)[CRC_AT] ^= 1;
-    until_problem(
+    wait_for_problem(
         &pair,
         "partition 2: the source's batch at offset 5 is invalid",
     );
     source.borrow_mut().logs[1].append(None)[MAGIC_AT] = 1;
-    until_problem(
+    wait_for_problem(
         &pair,
         "partition 1: the source's offset 5 has the message format 1",
     );
     source.borrow_mut().logs[0].append(None);
-    let status = pair.until_status(|it| it.failed == 3 && it.lag == Some(2));
+    let status = pair.wait_for_status(|it| it.failed == 3 && it.lag == Some(2));
     assert_eq!(
         (&*status.state, bounds(&pair.target)),
         ("mirroring", (0, 6))
     );
     source.borrow_mut().logs[2].batches[5][CRC_AT] ^= 1;
-    pair.until_status(|it| it.failed == 2 && it.lag == Some(1));
+    pair.wait_for_status(|it| it.failed == 2 && it.lag == Some(1));
 }
 
 #[test]
@@ -296,13 +296,13 @@ fn a_log_that_starts_above_32_bits_has_equal_bounds_on_all_replicas() {
     const START: u64 = 5 << 32;
     let pair = Pair::start(31, &[], "");
     let (source, target) = (Source::replace(&pair, 1, START), &pair.target);
-    target.pass(2 * SECOND);
+    target.advance(2 * SECOND);
     for broker in 1..=3 {
         target.crash(broker);
         source.borrow_mut().logs[0].append(None);
         target.restart(broker);
-        pair.until_caught_up();
-        target.pass(5 * SECOND);
+        pair.wait_until_caught_up();
+        target.advance(5 * SECOND);
     }
     for broker in 1..=3 {
         let data = target.fetch(broker, START);
@@ -333,16 +333,16 @@ fn invalid_responses_and_another_cluster_change_no_local_record() {
         let copied = batches(target, 0);
         source.borrow_mut().cluster = cluster;
         source.borrow_mut().fetch_response = response;
-        target.pass(SECOND / 10);
+        target.advance(SECOND / 10);
         source.borrow_mut().logs[0].append(None);
-        until_problem(&pair, cause);
+        wait_for_problem(&pair, cause);
         assert_eq!(batches(target, 0), copied);
         source.borrow_mut().cluster = "first";
         source.borrow_mut().fetch_response = None;
-        pair.until_caught_up();
+        pair.wait_until_caught_up();
     }
     source.borrow_mut().logs[0] = Log::default();
-    pair.until_status(|it| it.state == "diverged");
+    pair.wait_for_status(|it| it.state == "diverged");
     assert_eq!(
         pair.try_send::<()>(MirrorAction::Resync),
         Err(ErrorCode::PolicyViolation)
@@ -356,7 +356,7 @@ fn the_sources_throttle_time_is_obeyed() {
     let source = Source::replace(&pair, 1, 0);
     source.borrow_mut().throttle_ms = 2_000;
     source.borrow_mut().fetches = 0;
-    pair.target.pass(10 * SECOND);
+    pair.target.advance(10 * SECOND);
     assert_eq!(source.borrow().fetches, 5);
 }
 
@@ -375,5 +375,5 @@ fn a_resync_needs_source_records_for_every_nonempty_partition() {
     assert_eq!(pair.status().copied, 10);
     source.borrow_mut().logs[1].append(None);
     pair.send::<()>(MirrorAction::Resync);
-    pair.until_status(|it| it.copied == 6 && it.lag == Some(0));
+    pair.wait_for_status(|it| it.copied == 6 && it.lag == Some(0));
 }

@@ -19,7 +19,7 @@ fn run(seed: u64) {
         let values = next..next + random.u64(1..6);
         next = values.end;
         let (at_source, at_target) = (random.u32(2..=4), random.u32(1..=3));
-        let mut outage = || source.pass(Duration::from_millis(random.u64(..4_000)));
+        let mut outage = || source.advance(Duration::from_millis(random.u64(..4_000)));
         match values.end % 11 {
             0 => {
                 source.crash(at_source);
@@ -55,14 +55,14 @@ fn run(seed: u64) {
             data.last_stable_offset == data.high_watermark
         });
         // A coordinator that has restarted may repeat a marker.
-        source.pass(10 * SECOND);
+        source.advance(10 * SECOND);
         pair.promote();
         pair.assert_equal();
         assert_eq!(committed(target).map(|it| it.0), position);
     } else {
         pair.send::<()>(MirrorAction::Failover);
         let copied = pair
-            .until_status(|it| it.state == "promoted" && it.lag.is_some())
+            .wait_for_status(|it| it.state == "promoted" && it.lag.is_some())
             .copied;
         let before_failover = |cluster| batches(cluster, 0).into_iter().filter(|it| it.0 < copied);
         assert!(before_failover(source).eq(before_failover(target)));

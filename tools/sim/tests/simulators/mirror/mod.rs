@@ -83,21 +83,21 @@ impl Pair {
     }
 
     #[track_caller]
-    fn until_status(&self, holds: impl Fn(&TopicStatus) -> bool) -> TopicStatus {
+    fn wait_for_status(&self, condition: impl Fn(&TopicStatus) -> bool) -> TopicStatus {
         let mut status = self.status();
         for _ in 0..400 {
-            if holds(&status) {
+            if condition(&status) {
                 return status;
             }
-            self.target.pass(SECOND / 4);
+            self.target.advance(SECOND / 4);
             status = self.status();
         }
         panic!("the status stays {status:?}");
     }
 
     #[track_caller]
-    fn until_caught_up(&self) -> TopicStatus {
-        self.until_status(|it| it.lag == Some(0) && it.problem.is_none())
+    fn wait_until_caught_up(&self) -> TopicStatus {
+        self.wait_for_status(|it| it.lag == Some(0) && it.problem.is_none())
     }
 
     fn promote(&self) -> Promotion {
@@ -105,10 +105,10 @@ impl Pair {
         self.target.until("the topic is sealed", || {
             promotion = self.send(MirrorAction::Promote { seal_at });
             seal_at = Some(promotion.source_ends).filter(|_| promotion.waiting.is_none());
-            self.target.pass(SECOND / 10);
+            self.target.advance(SECOND / 10);
             promotion.is_sealed
         });
-        self.until_status(|it| it.state == "promoted");
+        self.wait_for_status(|it| it.state == "promoted");
         promotion
     }
 
@@ -132,13 +132,15 @@ impl Pair {
 
 /// Returns the leader, once it knows that it leads.
 fn leader(cluster: &Script) -> u32 {
-    let leads = |broker: &u32| {
+    let is_leader = |broker: &u32| {
         let leader = cluster.view(*broker).and_then(|it| it.state.leader);
         leader.is_some_and(|it| it.0 == *broker)
     };
     let brokers = || 1..=cluster.broker_count();
-    cluster.until("one broker leads", || brokers().filter(leads).count() == 1);
-    brokers().find(leads).unwrap()
+    cluster.until("one broker leads", || {
+        brokers().filter(is_leader).count() == 1
+    });
+    brokers().find(is_leader).unwrap()
 }
 
 /// Sends a `read_uncommitted` fetch to the leader, until it is served or out of range.
@@ -249,11 +251,11 @@ fn coordinate<T>(
     };
     let mut value = None;
     cluster.until("the coordinator responds", || {
-        if let Response::FindCoordinator(found) = cluster.call(1, 2, find.clone())
-            && found.error_code == 0
-            && cluster.view(found.node_id as u32).is_some()
+        if let Response::FindCoordinator(response) = cluster.call(1, 2, find.clone())
+            && response.error_code == 0
+            && cluster.view(response.node_id as u32).is_some()
         {
-            value = result(cluster.call(found.node_id as u32, 7, request.clone()));
+            value = result(cluster.call(response.node_id as u32, 7, request.clone()));
         }
         value.is_some()
     });
@@ -289,8 +291,11 @@ fn committed(cluster: &Script) -> Option<(u64, i32)> {
     };
     coordinate(cluster, &request.into(), |response| match response {
         Response::OffsetFetch(it) => (it.error_code == 0).then(|| {
-            let found = it.topics.first()?.partitions.first()?;
-            Some((found.committed_offset as u64, found.committed_leader_epoch))
+            let partition = it.topics.first()?.partitions.first()?;
+            Some((
+                partition.committed_offset as u64,
+                partition.committed_leader_epoch,
+            ))
         }),
         _ => unreachable!(),
     })

@@ -14,7 +14,7 @@ pub(super) fn started(seed: u64, settings: &[(&str, &str)]) -> Pair {
     let pair = Pair::start(seed, settings, "");
     pair.source.produce(0..10);
     assert_eq!(pair.create(&[]).total.offsets, 10);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     pair
 }
 
@@ -46,13 +46,13 @@ fn a_mirror_topic_rejects_writes_until_it_is_promoted() {
         Err(ErrorCode::PolicyViolation)
     );
     pair.send::<()>(MirrorAction::Drain);
-    target.pass(SECOND);
+    target.advance(SECOND);
     assert_eq!(
         produce(target, "k", None, None),
         Err(ErrorCode::NotEnoughReplicas)
     );
     pair.promote();
-    target.pass(SECOND);
+    target.advance(SECOND);
     assert_eq!(produce(target, "k", None, None), Ok(10));
     pair.send::<()>(MirrorAction::Delete);
 }
@@ -70,7 +70,7 @@ fn local_and_source_producers_with_the_same_id_are_distinct() {
     pair.create(&[]);
     pair.promote();
     let target = &pair.target;
-    target.pass(SECOND);
+    target.advance(SECOND);
     assert_eq!(
         produce(target, "target", None, producer),
         Err(ErrorCode::PolicyViolation)
@@ -83,7 +83,7 @@ fn local_and_source_producers_with_the_same_id_are_distinct() {
 fn promotion_waits_for_an_open_transaction_and_reports_later_writes() {
     let pair = started(4, &[]);
     let open = pair.source.begin("a", 10..12);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     let promotion: Promotion = pair.send(MirrorAction::Promote { seal_at: Some(12) });
     assert!(promotion.waiting.unwrap().contains("a transaction is open"));
     pair.source.end(open, Commit);
@@ -100,13 +100,13 @@ fn failover_aborts_open_transactions_despite_a_crash_at_any_time() {
         let Pair { source, target } = &pair;
         source.begin("a", 10..12);
         source.produce(12..13);
-        pair.until_caught_up();
+        pair.wait_until_caught_up();
         (1..=4).for_each(|broker| source.crash(broker));
         pair.send::<()>(MirrorAction::Failover);
-        target.pass(Duration::from_millis(ms));
+        target.advance(Duration::from_millis(ms));
         (1..=3).for_each(|broker| target.crash(broker));
         (1..=3).for_each(|broker| target.restart(broker));
-        pair.until_status(|it| it.state == "promoted");
+        pair.wait_for_status(|it| it.state == "promoted");
         assert_eq!(bounds(target), (0, 14));
         assert_eq!(
             target.read(leader(target), 0..14),
@@ -119,7 +119,7 @@ fn failover_aborts_open_transactions_despite_a_crash_at_any_time() {
 fn the_sources_leader_epochs_end_at_the_cut_over() {
     let pair = started(6, &[]);
     pair.promote();
-    pair.target.pass(SECOND);
+    pair.target.advance(SECOND);
     produce(&pair.target, "k", None, None).unwrap();
     let request = OffsetForLeaderEpochRequest {
         replica_id: -1,
@@ -141,7 +141,7 @@ fn the_sources_leader_epochs_end_at_the_cut_over() {
 }
 
 #[test]
-fn group_offsets_follow_the_source_until_the_group_commits_here() {
+fn group_offsets_follow_the_source_until_the_group_commits_on_the_target() {
     let pair = started(7, &[]);
     let Pair { source, target } = &pair;
     for (at_source, expected) in [(7, 7), (3, 3), (99, 10)] {
@@ -158,7 +158,7 @@ fn group_offsets_follow_the_source_until_the_group_commits_here() {
     });
     commit(target, 2);
     commit(source, 9);
-    target.pass(12 * SECOND);
+    target.advance(12 * SECOND);
     assert_eq!(committed(target), Some((2, 77)));
 }
 
@@ -172,12 +172,12 @@ fn a_group_offset_that_arrives_after_a_failover_skips_no_new_record() {
     });
     let sources = || (11..=14).map(ProcessId);
     sources().for_each(|it| source.world.cut(it, ProcessId(1)));
-    target.pass(6 * SECOND);
+    target.advance(6 * SECOND);
     pair.send::<()>(MirrorAction::Failover);
-    target.pass(2 * SECOND);
+    target.advance(2 * SECOND);
     assert_eq!(produce(target, "k", None, None), Ok(10));
     sources().for_each(|it| source.world.heal_cut(it, ProcessId(1)));
-    target.pass(10 * SECOND);
+    target.advance(10 * SECOND);
     assert_eq!(committed(target), Some((10, -1)));
 }
 
@@ -189,19 +189,19 @@ fn a_log_that_starts_inside_a_batch_or_is_empty_gets_the_same_bounds() {
         pair.source.produce(10..20);
         assert_eq!(delete_records(&pair.source, start), ErrorCode::None);
         pair.create(&[]);
-        assert_eq!(pair.until_caught_up().lost, 0);
+        assert_eq!(pair.wait_until_caught_up().lost, 0);
         let target = &pair.target;
         target.until("the start follows", || bounds(target).0 == start);
-        target.pass(2 * SECOND);
+        target.advance(2 * SECOND);
         for _ in 0..2 {
             pair.assert_equal();
             let leader = leader(target);
             target.stop(leader);
             target.restart(leader);
-            target.pass(3 * SECOND);
+            target.advance(3 * SECOND);
         }
         pair.source.produce(20..25);
-        pair.until_caught_up();
+        pair.wait_until_caught_up();
         pair.assert_equal();
     }
 }
@@ -211,20 +211,20 @@ fn retention_that_overtakes_an_open_transaction_is_reported_and_blocks_no_reader
     let pair = started(9, &[]);
     let Pair { source, target } = &pair;
     let open = source.begin("a", 10..12);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     pair.send::<()>(MirrorAction::Pause);
-    target.pass(SECOND);
+    target.advance(SECOND);
     source.end(open, Commit);
     source.until("the marker is written", || bounds(source).1 == 13);
     source.produce(12..20);
     source.produce(20..22);
     assert_eq!(delete_records(source, 21), ErrorCode::None);
     pair.send::<()>(MirrorAction::Resume);
-    assert_eq!(pair.until_caught_up().lost, 9);
+    assert_eq!(pair.wait_until_caught_up().lost, 9);
     target.until("the start follows", || bounds(target).0 == 21);
     assert_eq!(target.read(leader(target), 21..23), [20, 21]);
     pair.send::<()>(MirrorAction::Pause);
-    assert_eq!(pair.until_status(|it| it.state == "paused").lost, 9);
+    assert_eq!(pair.wait_for_status(|it| it.state == "paused").lost, 9);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn source_truncation_is_reported_as_divergence_without_local_loss() {
         source.stop(3);
         source.stop(4);
         source.produce(10..20);
-        pair.until_caught_up();
+        pair.wait_until_caught_up();
         pair.send::<()>(MirrorAction::Pause);
         source.crash(2);
         source.restart(3);
@@ -244,7 +244,7 @@ fn source_truncation_is_reported_as_divergence_without_local_loss() {
             source.produce(value..value + 1);
         }
         pair.send::<()>(MirrorAction::Resume);
-        pair.until_status(|it| it.state == "diverged");
+        pair.wait_for_status(|it| it.state == "diverged");
         assert_eq!(pair.verify().difference, Some(10));
         assert_eq!(target.read(leader(target), 0..20), Vec::from_iter(0..20));
     }
@@ -260,7 +260,7 @@ fn a_recreated_topic_changes_no_local_record_until_a_resync() {
         ..DeleteTopicsRequest::default()
     };
     source.call(1, 5, request);
-    pair.until_status(|it| {
+    pair.wait_for_status(|it| {
         it.problem
             .as_ref()
             .is_some_and(|it| it.contains("no longer has"))
@@ -275,14 +275,14 @@ fn a_recreated_topic_changes_no_local_record_until_a_resync() {
         Err(ErrorCode::PolicyViolation)
     );
     source.produce(100..130);
-    pair.until_status(|it| {
+    pair.wait_for_status(|it| {
         it.problem
             .as_ref()
             .is_some_and(|it| it.contains("recreated"))
     });
     assert_eq!(target.read(leader(target), 0..10), Vec::from_iter(0..10));
     pair.send::<()>(MirrorAction::Resync);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     pair.assert_equal();
 }
 
@@ -294,7 +294,7 @@ fn overwrite_and_compact(source: &Script) {
     }
     source.until("the source compacts", || {
         produce(source, "last", Some(b"value"), None).unwrap();
-        source.pass(SECOND);
+        source.advance(SECOND);
         batches(source, start).len() < 20
     });
 }
@@ -310,9 +310,9 @@ fn a_pause_that_may_miss_a_tombstone_is_stale_until_a_resync() {
     let Pair { source, target } = &pair;
     overwrite_and_compact(source);
     pair.create(&[]);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     // An idle partition is caught up, however old its last batch is.
-    target.pass(20 * SECOND);
+    target.advance(20 * SECOND);
     assert_eq!(pair.verify().difference, None);
     assert_eq!(pair.status().state, "mirroring");
     let copied = bounds(target).1;
@@ -321,20 +321,20 @@ fn a_pause_that_may_miss_a_tombstone_is_stale_until_a_resync() {
     }
     target.until("the copy compacts too", || {
         produce(source, "last", Some(b"value"), None).unwrap();
-        target.pass(SECOND);
-        let kept = batches(target, copied)
+        target.advance(SECOND);
+        let retained = batches(target, copied)
             .into_iter()
             .filter(|it| it.0 < copied + 10);
-        kept.count() == 1
+        retained.count() == 1
     });
     pair.send::<()>(MirrorAction::Pause);
     produce(source, "k0", None, None).unwrap();
     overwrite_and_compact(source);
-    source.pass(10 * SECOND);
+    source.advance(10 * SECOND);
     pair.send::<()>(MirrorAction::Resume);
-    pair.until_status(|it| it.state == "stale");
+    pair.wait_for_status(|it| it.state == "stale");
     pair.send::<()>(MirrorAction::Resync);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     assert_eq!(pair.verify().difference, None);
 }
 
@@ -352,9 +352,9 @@ fn new_partitions_and_settings_arrive() {
         validate_only: false,
     };
     pair.source.call(1, 3, request);
-    pair.until_status(|it| it.partitions == 40 && it.lag == Some(0));
+    pair.wait_for_status(|it| it.partitions == 40 && it.lag == Some(0));
     pair.promote();
-    pair.target.pass(SECOND);
+    pair.target.advance(SECOND);
     let large = produce(&pair.target, "k", Some(&[0; 3000]), None);
     assert_eq!(large, Err(ErrorCode::MessageTooLarge));
 }
@@ -397,19 +397,19 @@ fn a_tiered_source_fills_a_tiered_target() {
         ("remote.storage.enable", "true"),
         ("local.retention.ms", "100"),
     ]);
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     (1..=3).for_each(|broker| target.until_evicted(broker, 21));
     let first = leader(target);
     target.stop(first);
     target.restart(first);
     source.produce(20..25);
-    assert_eq!(pair.until_caught_up().unverified, 0);
+    assert_eq!(pair.wait_until_caught_up().unverified, 0);
     assert_eq!(target.read(leader(target), 0..26), Vec::from_iter(5..25));
     assert_eq!(pair.verify().equal, 26);
 }
 
 #[test]
-fn the_throttle_holds_across_shards() {
+fn the_throttle_applies_across_shards() {
     const RATE: f64 = 200_000.0;
     let pair = Pair::start(15, &[], &format!("mirror.max.bytes.per.second = {RATE}"));
     for _ in 0..300 {
@@ -417,7 +417,7 @@ fn the_throttle_holds_across_shards() {
     }
     pair.create(&[]);
     let start = pair.target.world.age();
-    pair.until_caught_up();
+    pair.wait_until_caught_up();
     let rate = 3e6 / (pair.target.world.age() - start).as_secs_f64();
     assert!((0.9..1.1).contains(&(rate / RATE)), "{rate}");
 }

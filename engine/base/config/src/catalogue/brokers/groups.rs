@@ -8,22 +8,24 @@ pub(super) const FAMILIES: &[Family] = &[
         without_effect: Some("the transaction coordinator does not use it"),
         rows: &[
             int("add.partitions.to.txn.retry.backoff.ms")
-                .is("20")
+                .with_default("20")
                 .from(1),
             int("transaction.abort.timed.out.transaction.cleanup.interval.ms")
-                .is("10000")
+                .with_default("10000")
                 .from(1),
             boolean("transaction.partition.verification.enable")
-                .is("true")
-                .everywhere(),
+                .with_default("true")
+                .cluster_wide(),
             int("transaction.remove.expired.transaction.cleanup.interval.ms")
-                .is("3600000")
+                .with_default("3600000")
                 .from(1),
             int("transaction.state.log.load.buffer.size")
-                .is("5242880")
+                .with_default("5242880")
                 .from(1),
-            int("transaction.state.log.min.isr").is("2").from(1),
-            boolean("transaction.two.phase.commit.enable").is("false"),
+            int("transaction.state.log.min.isr")
+                .with_default("2")
+                .from(1),
+            boolean("transaction.two.phase.commit.enable").with_default("false"),
         ],
     },
     Family {
@@ -33,58 +35,62 @@ pub(super) const FAMILIES: &[Family] = &[
         ),
         rows: &[
             int("group.share.assignment.interval.ms")
-                .is("1000")
+                .with_default("1000")
                 .from(0)
-                .everywhere(),
-            list("group.share.assignors").is("simple"),
+                .cluster_wide(),
+            list("group.share.assignors").with_default("simple"),
             int("group.share.initialize.retry.interval.ms")
-                .is("30000")
+                .with_default("30000")
                 .from(1)
                 .internal(),
             int("group.share.max.assignment.interval.ms")
-                .is("15000")
+                .with_default("15000")
                 .from(0),
             int("group.share.min.assignment.interval.ms")
-                .is("0")
+                .with_default("0")
                 .from(0),
             string("group.share.persister.class.name")
-                .is("org.apache.kafka.server.share.persister.DefaultStatePersister")
+                .with_default("org.apache.kafka.server.share.persister.DefaultStatePersister")
                 .internal(),
-            int("share.coordinator.append.linger.ms").is("-1").from(-1),
+            int("share.coordinator.append.linger.ms")
+                .with_default("-1")
+                .from(-1),
             int("share.coordinator.cached.buffer.max.bytes")
-                .is("1048588")
+                .with_default("1048588")
                 .from(524_288)
-                .everywhere(),
+                .cluster_wide(),
             int("share.coordinator.cold.partition.snapshot.interval.ms")
-                .is("300000")
+                .with_default("300000")
                 .from(1)
                 .internal(),
             int("share.coordinator.load.buffer.size")
-                .is("5242880")
+                .with_default("5242880")
                 .from(1),
             int("share.coordinator.snapshot.update.records.per.snapshot")
-                .is("500")
+                .with_default("500")
                 .within(0, 500),
-            int("share.coordinator.state.topic.compression.codec").is("0"),
+            int("share.coordinator.state.topic.compression.codec").with_default("0"),
             short("share.coordinator.state.topic.min.isr")
-                .is("2")
+                .with_default("2")
                 .from(1),
             int("share.coordinator.state.topic.num.partitions")
-                .is("50")
+                .with_default("50")
                 .from(1),
             int("share.coordinator.state.topic.prune.interval.ms")
-                .is("300000")
+                .with_default("300000")
                 .from(1)
                 .internal(),
             short("share.coordinator.state.topic.replication.factor")
-                .is("3")
+                .with_default("3")
                 .from(1),
             int("share.coordinator.state.topic.segment.bytes")
-                .is("104857600")
+                .with_default("104857600")
                 .from(1),
-            int("share.coordinator.threads").is("1").from(1),
-            int("share.coordinator.write.timeout.ms").is("5000").from(1),
-            int("share.fetch.purgatory.purge.interval.requests").is("1000"),
+            int("share.coordinator.threads").with_default("1").from(1),
+            int("share.coordinator.write.timeout.ms")
+                .with_default("5000")
+                .from(1),
+            int("share.fetch.purgatory.purge.interval.requests").with_default("1000"),
         ],
     },
     Family {
@@ -92,14 +98,14 @@ pub(super) const FAMILIES: &[Family] = &[
         without_effect: Some("the assignment is computed on the first heartbeat that needs it"),
         rows: &[
             int("group.streams.assignment.interval.ms")
-                .is("1000")
+                .with_default("1000")
                 .from(0)
-                .everywhere(),
+                .cluster_wide(),
             int("group.streams.max.assignment.interval.ms")
-                .is("15000")
+                .with_default("15000")
                 .from(0),
             int("group.streams.min.assignment.interval.ms")
-                .is("0")
+                .with_default("0")
                 .from(0),
         ],
     },
@@ -110,35 +116,43 @@ pub(super) const FAMILIES: &[Family] = &[
         ),
         rows: &[
             int("group.consumer.assignment.interval.ms")
-                .is("1000")
+                .with_default("1000")
                 .from(0)
-                .everywhere(),
+                .cluster_wide(),
             int("group.consumer.max.assignment.interval.ms")
-                .is("15000")
+                .with_default("15000")
                 .from(0),
             int("group.consumer.min.assignment.interval.ms")
-                .is("0")
+                .with_default("0")
                 .from(0),
             int("group.consumer.regex.refresh.interval.ms")
-                .is("600000")
+                .with_default("600000")
                 .from(10_000)
                 .internal(),
-            int("group.coordinator.append.linger.ms").is("-1").from(-1),
-            int("group.coordinator.background.threads").is("2").from(1),
-            int("group.coordinator.cached.buffer.max.bytes")
-                .is("1048588")
-                .from(524_288)
-                .everywhere(),
-            list("group.coordinator.rebalance.protocols")
-                .is("classic,consumer,streams")
-                .of(&["consumer", "classic", "share", "streams"]),
-            int("group.coordinator.threads").is("4").from(1),
-            int("offsets.commit.timeout.ms").is("5000").from(1),
-            int("offsets.load.buffer.size").is("5242880").from(1),
-            long("offsets.retention.check.interval.ms")
-                .is("600000")
+            int("group.coordinator.append.linger.ms")
+                .with_default("-1")
+                .from(-1),
+            int("group.coordinator.background.threads")
+                .with_default("2")
                 .from(1),
-            int("offsets.topic.compression.codec").is("0"),
+            int("group.coordinator.cached.buffer.max.bytes")
+                .with_default("1048588")
+                .from(524_288)
+                .cluster_wide(),
+            list("group.coordinator.rebalance.protocols")
+                .with_default("classic,consumer,streams")
+                .of(&["consumer", "classic", "share", "streams"]),
+            int("group.coordinator.threads").with_default("4").from(1),
+            int("offsets.commit.timeout.ms")
+                .with_default("5000")
+                .from(1),
+            int("offsets.load.buffer.size")
+                .with_default("5242880")
+                .from(1),
+            long("offsets.retention.check.interval.ms")
+                .with_default("600000")
+                .from(1),
+            int("offsets.topic.compression.codec").with_default("0"),
         ],
     },
 ];

@@ -2,8 +2,8 @@
 
 mod cluster;
 mod groups;
+mod implemented;
 mod network;
-mod own;
 mod remote;
 mod security;
 mod storage;
@@ -16,7 +16,7 @@ pub(super) const FAMILIES: &[&[Family]] = &[
     groups::FAMILIES,
     super::share::BROKER,
     network::FAMILIES,
-    own::FAMILIES,
+    implemented::FAMILIES,
     remote::FAMILIES,
     security::FAMILIES,
     storage::FAMILIES,

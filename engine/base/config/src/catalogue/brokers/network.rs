@@ -7,10 +7,10 @@ pub(super) const FAMILIES: &[Family] = &[
         help: "Java plugin classes for policies, authorization and configuration.",
         without_effect: Some("Java plugins are not supported"),
         rows: &[
-            class("alter.config.policy.class.name").only(&[]),
-            class("client.quota.callback.class").only(&[]),
-            list("config.providers").is("").everywhere(),
-            class("create.topic.policy.class.name").only(&[]),
+            class("alter.config.policy.class.name").tolerate_only(&[]),
+            class("client.quota.callback.class").tolerate_only(&[]),
+            list("config.providers").with_default("").cluster_wide(),
+            class("create.topic.policy.class.name").tolerate_only(&[]),
         ],
     },
     Family {
@@ -19,8 +19,12 @@ pub(super) const FAMILIES: &[Family] = &[
             "connections are limited by max.connections, for the broker and for each listener, and not by address",
         ),
         rows: &[
-            int("max.connections.per.ip").is("2147483647").only(&[]),
-            string("max.connections.per.ip.overrides").is("").only(&[]),
+            int("max.connections.per.ip")
+                .with_default("2147483647")
+                .tolerate_only(&[]),
+            string("max.connections.per.ip.overrides")
+                .with_default("")
+                .tolerate_only(&[]),
         ],
     },
     Family {
@@ -29,12 +33,12 @@ pub(super) const FAMILIES: &[Family] = &[
             "the broker sizes its buffers to the incoming data and leaves socket buffers to the operating system",
         ),
         rows: &[
-            int("request.timeout.ms").is("30000"),
-            long("socket.connection.setup.timeout.max.ms").is("30000"),
-            long("socket.connection.setup.timeout.ms").is("10000"),
-            int("socket.listen.backlog.size").is("50").from(1),
-            int("socket.receive.buffer.bytes").is("102400"),
-            int("socket.send.buffer.bytes").is("102400"),
+            int("request.timeout.ms").with_default("30000"),
+            long("socket.connection.setup.timeout.max.ms").with_default("30000"),
+            long("socket.connection.setup.timeout.ms").with_default("10000"),
+            int("socket.listen.backlog.size").with_default("50").from(1),
+            int("socket.receive.buffer.bytes").with_default("102400"),
+            int("socket.send.buffer.bytes").with_default("102400"),
         ],
     },
     Family {
@@ -43,26 +47,32 @@ pub(super) const FAMILIES: &[Family] = &[
             "requests are limited by the memory budget of a shard, shard.memory.bytes",
         ),
         rows: &[
-            int("fetch.max.bytes").is("57671680").from(1_024),
+            int("fetch.max.bytes").with_default("57671680").from(1_024),
             int("max.incremental.fetch.session.cache.slots")
-                .is("1000")
+                .with_default("1000")
                 .from(0),
-            int("max.request.partition.size.limit").is("2000").from(1),
+            int("max.request.partition.size.limit")
+                .with_default("2000")
+                .from(1),
         ],
     },
     Family {
         help: "Java metrics reporters.",
         without_effect: Some("metrics are served over HTTP at the address in the `http` setting"),
         rows: &[
-            int("kafka.metrics.polling.interval.secs").is("10").from(1),
-            list("kafka.metrics.reporters").is(""),
+            int("kafka.metrics.polling.interval.secs")
+                .with_default("10")
+                .from(1),
+            list("kafka.metrics.reporters").with_default(""),
             list("metric.reporters")
-                .is("org.apache.kafka.common.metrics.JmxReporter")
-                .everywhere(),
-            int("metrics.num.samples").is("2").from(1),
-            string("metrics.recording.level").is("INFO"),
-            long("metrics.sample.window.ms").is("30000").from(1),
-            int("telemetry.max.bytes").is("1048576").from(1),
+                .with_default("org.apache.kafka.common.metrics.JmxReporter")
+                .cluster_wide(),
+            int("metrics.num.samples").with_default("2").from(1),
+            string("metrics.recording.level").with_default("INFO"),
+            long("metrics.sample.window.ms")
+                .with_default("30000")
+                .from(1),
+            int("telemetry.max.bytes").with_default("1048576").from(1),
         ],
     },
     Family {
@@ -72,14 +82,14 @@ pub(super) const FAMILIES: &[Family] = &[
         ),
         rows: &[
             int("producer.id.expiration.check.interval.ms")
-                .is("600000")
+                .with_default("600000")
                 .from(1)
                 .internal(),
             boolean("unstable.api.versions.enable")
-                .is("false")
+                .with_default("false")
                 .internal(),
             boolean("unstable.feature.versions.enable")
-                .is("false")
+                .with_default("false")
                 .internal(),
         ],
     },

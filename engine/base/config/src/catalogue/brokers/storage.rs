@@ -8,20 +8,23 @@ pub(super) const FAMILIES: &[Family] = &[
         without_effect: Some("each shard compacts its own logs incrementally between requests"),
         rows: &[
             long("log.cleaner.backoff.ms")
-                .is("15000")
+                .with_default("15000")
                 .from(0)
-                .everywhere(),
+                .cluster_wide(),
             double("log.cleaner.io.buffer.load.factor")
-                .is("0.9")
-                .everywhere(),
+                .with_default("0.9")
+                .cluster_wide(),
             int("log.cleaner.io.buffer.size")
-                .is("524288")
+                .with_default("524288")
                 .from(0)
-                .everywhere(),
+                .cluster_wide(),
             double("log.cleaner.io.max.bytes.per.second")
-                .is("1.7976931348623157E308")
-                .everywhere(),
-            int("log.cleaner.threads").is("1").from(0).everywhere(),
+                .with_default("1.7976931348623157E308")
+                .cluster_wide(),
+            int("log.cleaner.threads")
+                .with_default("1")
+                .from(0)
+                .cluster_wide(),
         ],
     },
     Family {
@@ -29,29 +32,31 @@ pub(super) const FAMILIES: &[Family] = &[
         without_effect: Some("Millrace has its own log format, to which this does not apply"),
         rows: &[
             int("log.flush.offset.checkpoint.interval.ms")
-                .is("60000")
+                .with_default("60000")
                 .from(0),
-            long("log.flush.scheduler.interval.ms").is("9223372036854775807"),
+            long("log.flush.scheduler.interval.ms").with_default("9223372036854775807"),
             int("log.flush.start.offset.checkpoint.interval.ms")
-                .is("60000")
+                .with_default("60000")
                 .from(0),
             int("log.index.interval.bytes")
-                .is("4096")
+                .with_default("4096")
                 .from(0)
-                .everywhere(),
+                .cluster_wide(),
             int("log.index.size.max.bytes")
-                .is("10485760")
+                .with_default("10485760")
                 .from(4)
-                .everywhere(),
+                .cluster_wide(),
             long("log.initial.task.delay.ms")
-                .is("30000")
+                .with_default("30000")
                 .from(0)
                 .internal(),
-            boolean("log.preallocate").is("false").everywhere(),
+            boolean("log.preallocate")
+                .with_default("false")
+                .cluster_wide(),
             long("log.segment.delete.delay.ms")
-                .is("60000")
+                .with_default("60000")
                 .from(0)
-                .everywhere(),
+                .cluster_wide(),
         ],
     },
     Family {
@@ -60,18 +65,27 @@ pub(super) const FAMILIES: &[Family] = &[
             "each core runs one shard, which has no thread pools or queues to configure",
         ),
         rows: &[
-            int("background.threads").is("10").from(1).everywhere(),
-            int("delete.records.purgatory.purge.interval.requests").is("1"),
-            int("fetch.purgatory.purge.interval.requests").is("1000"),
-            int("num.io.threads").is("8").from(1).everywhere(),
-            int("num.network.threads").is("3").from(1).everywhere(),
-            int("num.recovery.threads.per.data.dir")
-                .is("2")
+            int("background.threads")
+                .with_default("10")
                 .from(1)
-                .everywhere(),
-            int("producer.purgatory.purge.interval.requests").is("1000"),
-            long("queued.max.request.bytes").is("-1"),
-            int("queued.max.requests").is("500").from(1),
+                .cluster_wide(),
+            int("delete.records.purgatory.purge.interval.requests").with_default("1"),
+            int("fetch.purgatory.purge.interval.requests").with_default("1000"),
+            int("num.io.threads")
+                .with_default("8")
+                .from(1)
+                .cluster_wide(),
+            int("num.network.threads")
+                .with_default("3")
+                .from(1)
+                .cluster_wide(),
+            int("num.recovery.threads.per.data.dir")
+                .with_default("2")
+                .from(1)
+                .cluster_wide(),
+            int("producer.purgatory.purge.interval.requests").with_default("1000"),
+            long("queued.max.request.bytes").with_default("-1"),
+            int("queued.max.requests").with_default("500").from(1),
         ],
     },
 ];

@@ -13,7 +13,7 @@ use super::table::Table;
 
 const MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
-const REMEDY: &str = "or create certificates with `millctl certs`";
+const HINT: &str = "or create certificates with `millctl certs`";
 
 /// Returns the `password` in the listener's own `sasl.jaas.config`, or else in the JAAS file, or
 /// else `KAFKA_CONTROLLER_PASSWORD`. The listener's setting is removed from `layer`.
@@ -33,7 +33,7 @@ pub(in super::super) fn controller_password(
         "scram-sha-256" | "scram-sha-512" => jaas::SCRAM_MODULE,
         _ => {
             return Err(format!(
-                "the controller listener uses SASL, so the brokers need a shared password; set {MECHANISM} to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, {REMEDY}"
+                "the controller listener uses SASL, so the brokers need a shared password; set {MECHANISM} to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, {HINT}"
             ));
         }
     };
@@ -42,8 +42,8 @@ pub(in super::super) fn controller_password(
     let listener = listener.map(|it| it.to_lowercase()).unwrap_or_default();
     let setting = format!("{PREFIX}{listener}.{mechanism}.{}", jaas::INLINE);
     let is_own = |name: &str| dotted(name) == dotted(&setting);
-    let own = layer.prefixed.extract_if(.., |it| is_own(&it.name));
-    let modules = match own.max_by_key(|configured| configured.origin) {
+    let overrides = layer.prefixed.extract_if(.., |it| is_own(&it.name));
+    let modules = match overrides.max_by_key(|configured| configured.origin) {
         Some(configured) => {
             let modules = jaas::parse_modules(from_kafka::value_of(&configured, jaas::INLINE));
             Some(modules.map_err(|reason| format!("{setting}: {reason}"))?)
@@ -59,7 +59,7 @@ pub(in super::super) fn controller_password(
     let is_usable = |it: &Password| !it.expose().is_empty() && !jaas::is_placeholder(it);
     password.filter(is_usable).ok_or_else(|| {
         format!(
-            "the controller listener uses SASL, so the brokers need a shared password; add password=\"...\" to {setting}, {REMEDY}"
+            "the controller listener uses SASL, so the brokers need a shared password; add password=\"...\" to {setting}, {HINT}"
         )
     })
 }

@@ -76,13 +76,14 @@ impl ListenerProtocol {
     }
 
     fn from_name(name: &str) -> Option<Self> {
-        let all = [
+        let protocols = [
             Self::Plaintext,
             Self::Ssl,
             Self::SaslPlaintext,
             Self::SaslSsl,
         ];
-        all.into_iter()
+        protocols
+            .into_iter()
             .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 
@@ -150,7 +151,7 @@ impl KafkaListener {
 
     /// Returns whether the protocol and `ssl.client.auth` allow a client without credentials.
     #[must_use]
-    pub fn admits_anonymous(&self) -> bool {
+    pub fn allows_anonymous(&self) -> bool {
         let needs_certificate =
             self.protocol.allows_tls() && self.tls.client_auth == ClientAuth::Required;
         !self.protocol.requires_sasl() && !needs_certificate

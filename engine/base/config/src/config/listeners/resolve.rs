@@ -53,7 +53,7 @@ pub(in super::super) fn resolve(
     }
     check_ports(config, report);
     check_security(config, layer, report);
-    overrides.iter().map(Override::shown).collect()
+    overrides.iter().map(Override::display_entry).collect()
 }
 
 /// Moves the native port of a standalone broker to loopback if `listeners` admits only this machine.
@@ -75,7 +75,7 @@ pub(in super::super) fn confine_native_port(
         && !config.quic.ip().is_loopback()
         && layer.is_default("quic")
         && layer.is_default("advertised.quic")
-        && is_none(&layer.winner("controller.quorum.voters").text)
+        && is_none(&layer.effective("controller.quorum.voters").text)
     {
         config.quic.set_ip(Ipv4Addr::LOCALHOST.into());
         layer.replace("quic", configured.with_text(config.quic.to_string()));
@@ -119,8 +119,11 @@ fn listener(
         listener.plain_users = sasl::users(scope, jaas_file, report);
         listener.max_reauth_ms = sasl::max_reauth_ms(scope, report);
     }
-    listener.max_connections = limit(scope.own("max.connections"));
-    let rates = [scope.own(CREATION_RATE), scope.layer.kafka(CREATION_RATE)];
+    listener.max_connections = limit(scope.override_value("max.connections"));
+    let rates = [
+        scope.override_value(CREATION_RATE),
+        scope.layer.kafka(CREATION_RATE),
+    ];
     listener.max_connection_creation_rate = rates.into_iter().filter_map(limit).min();
     listener
 }
@@ -149,7 +152,7 @@ fn set_named(
     layer: &Layer,
     report: &mut Report,
 ) {
-    let kafka = layer.winner("kafka");
+    let kafka = layer.effective("kafka");
     if is_none(&kafka.text) {
         let reason =
             "it turns off the Kafka protocol, but listeners names listeners; remove one of the two";
@@ -183,19 +186,19 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
     let of_controller = table.controller.protocol;
     let mut requested: Vec<(&SourcedValue, &'static str)> = Vec::new();
     if !protocols().any(ListenerProtocol::requires_tls) {
-        const WHY: &str = "no listener for clients has the protocol SSL or SASL_SSL";
+        const REASON: &str = "no listener for clients has the protocol SSL or SASL_SSL";
         let required = layer.kafka("ssl.client.auth");
         let required = required.filter(|it| it.text.eq_ignore_ascii_case("required"));
         if !of_controller.is_some_and(ListenerProtocol::requires_tls) {
-            requested.extend(required.map(|configured| (configured, WHY)));
+            requested.extend(required.map(|configured| (configured, REASON)));
         }
         let is_of_stores = |name: &str| name.starts_with("ssl.") && name.contains("store.");
         for name in layer.others.keys().filter(|it| is_of_stores(it)) {
-            report.explain(WHY, name);
+            report.explain(REASON, name);
         }
     }
     if !protocols().any(ListenerProtocol::requires_sasl) {
-        const WHY: &str = "no listener for clients has the protocol SASL_PLAINTEXT or SASL_SSL";
+        const REASON: &str = "no listener for clients has the protocol SASL_PLAINTEXT or SASL_SSL";
         let inline = layer.kafka(jaas::INLINE);
         let inline = inline.filter(|it| !sasl::inline_users(it, report).is_empty());
         let file = layer.kafka(jaas::FILE).filter(|_| jaas_file.has_users());
@@ -204,12 +207,12 @@ fn check_unused(layer: &Layer, table: &Table, jaas_file: &JaasFile, report: &mut
                 inline
                     .into_iter()
                     .chain(file)
-                    .map(|configured| (configured, WHY)),
+                    .map(|configured| (configured, REASON)),
             );
         }
         for name in ["sasl.enabled.mechanisms", jaas::INLINE, jaas::FILE] {
             if layer.kafka(name).is_some() {
-                report.explain(WHY, name);
+                report.explain(REASON, name);
             }
         }
     }
@@ -230,7 +233,7 @@ fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
     config.http_tls |= has_certificate;
     config.http_tls_algorithms = tls::algorithms(of_broker, report);
     if config.http_tls_client_auth != ClientAuth::None {
-        let configured = of_broker.layer.winner("https.client.auth");
+        let configured = of_broker.layer.effective("https.client.auth");
         if !config.http_tls {
             report.reject(configured.rejected("the HTTP port has no TLS; set https.enable = true"));
         }
@@ -248,7 +251,7 @@ fn https(config: &mut Config, of_broker: Scope<'_>, report: &mut Report) {
             Err(reason) => report.reject(
                 of_broker
                     .layer
-                    .winner("tls.key.password.file")
+                    .effective("tls.key.password.file")
                     .rejected(reason),
             ),
         }
@@ -280,7 +283,7 @@ fn check_ports(config: &Config, report: &mut Report) {
 /// Rejects a value of `security` that contradicts a listener, and warns if it disables the
 /// authorizer.
 fn check_security(config: &Config, layer: &Layer, report: &mut Report) {
-    let configured = layer.winner("security");
+    let configured = layer.effective("security");
     if config.security == Security::Open && config.has_authorizer {
         report.add_warning(
             "security = open overrides authorizer.class.name: ACLs are NOT enforced, and every client has full access. Remove security = open to enforce them",
@@ -291,7 +294,7 @@ fn check_security(config: &Config, layer: &Layer, report: &mut Report) {
             &listener.name,
             listener.protocol != ListenerProtocol::Adaptive,
         );
-        match (config.security, listener.admits_anonymous()) {
+        match (config.security, listener.allows_anonymous()) {
             (Security::Required, true) if is_named => report.reject(configured.rejected(format!(
                 "required contradicts the listener {name}, which serves anonymous clients; give it SASL or ssl.client.auth=required, or use auto"
             ))),

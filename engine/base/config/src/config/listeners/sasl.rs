@@ -27,8 +27,8 @@ type Users = BTreeMap<String, Password>;
 /// The users in the JAAS file, by the listener that their section names.
 #[derive(Default)]
 pub(super) struct JaasFile {
-    of_listeners: BTreeMap<String, Users>,
-    of_all: Option<Users>,
+    per_listener: BTreeMap<String, Users>,
+    shared: Option<Users>,
 }
 
 impl JaasFile {
@@ -55,7 +55,7 @@ impl JaasFile {
     }
 
     pub(super) fn has_users(&self) -> bool {
-        let mut sections = self.of_listeners.values().chain(&self.of_all);
+        let mut sections = self.per_listener.values().chain(&self.shared);
         sections.any(|users| !users.is_empty())
     }
 
@@ -71,9 +71,9 @@ impl JaasFile {
         let before = match client {
             Some(client) if client.protocol.allows_sasl() => {
                 let users = jaas::users(&section.modules)?;
-                self.of_listeners.insert(client.name.clone(), users)
+                self.per_listener.insert(client.name.clone(), users)
             }
-            _ if name == SERVER_SECTION => self.of_all.replace(jaas::users(&section.modules)?),
+            _ if name == SERVER_SECTION => self.shared.replace(jaas::users(&section.modules)?),
             _ if listener.is_some_and(|it| table.controller.names.contains(&it))
                 || ZOOKEEPER_SECTIONS.contains(&name)
                 || !table.is_complete
@@ -106,9 +106,9 @@ pub(super) fn users(scope: Scope<'_>, file: &JaasFile, report: &mut Report) -> U
         }
     }
     let of_file = file
-        .of_listeners
+        .per_listener
         .get(scope.listener)
-        .or(file.of_all.as_ref());
+        .or(file.shared.as_ref());
     let of_broker = scope
         .layer
         .kafka(jaas::INLINE)

@@ -4,7 +4,7 @@
 //! environment variables often cannot tell them apart. A security setting that matches no listener
 //! is an error: the listener that it was meant for would be less protected than intended.
 
-use super::super::sourced::{Layer, Report, SourcedValue, shown};
+use super::super::sourced::{Layer, Report, SourcedValue, display_value};
 use super::super::{from_kafka, older_kafka};
 use super::table::{Client, Table};
 use crate::catalogue::{self, Setting};
@@ -28,7 +28,7 @@ const LIMITS: [&str; 3] = [
 ];
 
 /// Words that mark a prefixed name as a security setting or a limit.
-const PROTECTION_WORDS: [&str; 11] = [
+const SECURITY_WORDS: [&str; 11] = [
     "auth",
     "connection",
     "connections",
@@ -52,7 +52,7 @@ pub(super) struct Override {
 
 impl Override {
     /// Returns the setting as `millrace config` prints it.
-    pub(super) fn shown(&self) -> SourcedValue {
+    pub(super) fn display_entry(&self) -> SourcedValue {
         let mechanism = self
             .mechanism
             .map_or_else(String::new, |it| format!("{it}."));
@@ -61,7 +61,7 @@ impl Override {
             name: format!("{PREFIX}{listener}.{mechanism}{}", self.setting),
             ..self
                 .configured
-                .with_text(shown(self.setting, &self.configured))
+                .with_text(display_value(self.setting, &self.configured))
         }
     }
 }
@@ -82,14 +82,15 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the listener's own value of a setting.
-    pub(super) fn own(self, setting: &str) -> Option<&'a SourcedValue> {
+    pub(super) fn override_value(self, setting: &str) -> Option<&'a SourcedValue> {
         let most_specific = self.all(setting).max_by_key(|it| it.mechanism.is_some());
         most_specific.map(|it| &it.configured)
     }
 
     /// Returns the listener's own value of a setting, or else the broker's.
     pub(super) fn get(self, setting: &str) -> Option<&'a SourcedValue> {
-        self.own(setting).or_else(|| self.layer.kafka(setting))
+        self.override_value(setting)
+            .or_else(|| self.layer.kafka(setting))
     }
 }
 
@@ -124,7 +125,7 @@ fn assign(
     let mut matches: Vec<_> = table
         .clients
         .iter()
-        .filter_map(|client| Some((client, setting_of(after(&rest, &client.name)?)?)))
+        .filter_map(|client| Some((client, setting_of(strip_name(&rest, &client.name)?)?)))
         .collect();
     if matches.len() > 1 {
         let is_exact = |name: &str| written.starts_with(&format!("{}.", name.to_ascii_lowercase()));
@@ -142,7 +143,7 @@ fn assign(
     let is_of_listeners =
         name.starts_with("ssl.") || name.starts_with("sasl.") || LIMITS.contains(&name);
     let of_broker = (!is_of_listeners).then_some("they can only be set for the whole broker");
-    if let Some(reason) = setting.without_effect().or(of_broker) {
+    if let Some(reason) = setting.no_effect_reason().or(of_broker) {
         report.explain(reason, &configured.name);
         return Ok(None);
     }
@@ -158,13 +159,13 @@ fn assign(
 /// Rejects TLS and SASL settings on a listener whose protocol lacks them.
 fn check_protocol(client: &Client, setting: &str, text: &str) -> Result<(), String> {
     let is_off = setting == "ssl.client.auth" && text.eq_ignore_ascii_case("none");
-    let lacking = match setting.split('.').next() {
+    let missing = match setting.split('.').next() {
         Some("ssl") if !client.protocol.allows_tls() && !is_off => "TLS",
         Some("sasl") if !client.protocol.allows_sasl() => "SASL",
         _ => return Ok(()),
     };
     Err(format!(
-        "the listener {} is {}, which has no {lacking}; change its protocol in listener.security.protocol.map, or remove the setting",
+        "the listener {} is {}, which has no {missing}; change its protocol in listener.security.protocol.map, or remove the setting",
         client.name,
         client.protocol.name()
     ))
@@ -177,9 +178,12 @@ fn unmatched(
     table: &Table,
     report: &mut Report,
 ) -> Result<(), String> {
-    let of_client = table.clients.iter().find_map(|it| after(rest, &it.name));
+    let of_client = table
+        .clients
+        .iter()
+        .find_map(|it| strip_name(rest, &it.name));
     let mut controllers = table.controller.names.iter();
-    let reason = if controllers.any(|name| after(rest, name).is_some()) {
+    let reason = if controllers.any(|name| strip_name(rest, name).is_some()) {
         "brokers communicate over QUIC, and there is no controller listener"
     } else if let Some(reason) = of_client.and_then(older_kafka::advice_for) {
         reason
@@ -200,7 +204,7 @@ fn unmatched(
 
 fn implies_protection(rest: &str, text: &str) -> bool {
     let is_off = rest.ends_with(".ssl.client.auth") && text.trim().eq_ignore_ascii_case("none");
-    !is_off && rest.split('.').any(|word| PROTECTION_WORDS.contains(&word))
+    !is_off && rest.split('.').any(|word| SECURITY_WORDS.contains(&word))
 }
 
 pub(super) fn dotted(name: &str) -> String {
@@ -208,13 +212,16 @@ pub(super) fn dotted(name: &str) -> String {
 }
 
 /// Returns what follows `name` and a dot in the dotted name `rest`.
-fn after<'a>(rest: &'a str, name: &str) -> Option<&'a str> {
+fn strip_name<'a>(rest: &'a str, name: &str) -> Option<&'a str> {
     rest.strip_prefix(&dotted(name))?.strip_prefix('.')
 }
 
 fn setting_of(rest: &str) -> Option<(Option<&'static str>, Setting)> {
     let of_mechanism = |mechanism: &'static str| {
-        Some((Some(mechanism), catalogue::broker(after(rest, mechanism)?)?))
+        Some((
+            Some(mechanism),
+            catalogue::broker(strip_name(rest, mechanism)?)?,
+        ))
     };
     let of_listener = catalogue::broker(rest).map(|setting| (None, setting));
     of_listener.or_else(|| MECHANISMS.into_iter().find_map(of_mechanism))

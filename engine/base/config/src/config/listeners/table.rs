@@ -111,7 +111,7 @@ fn derive_listeners(layer: &mut Layer) {
     }
     // The broker never listens on more interfaces than an explicit `kafka` address allows. On the
     // adaptive port that address takes precedence, and named listeners use its host.
-    let host = match layer.winner("kafka").text.trim().rsplit_once(':') {
+    let host = match layer.effective("kafka").text.trim().rsplit_once(':') {
         Some((host, _)) if !layer.is_default("kafka") => host,
         _ => "0.0.0.0",
     };
@@ -151,15 +151,15 @@ impl Reader<'_> {
             endpoints
         };
         let (listeners, advertised) = (of_clients(listeners), of_clients(advertised));
-        if let [only] = listeners.as_slice() {
-            self.assume_plaintext(&only.name, &names);
+        if let [listener] = listeners.as_slice() {
+            self.assume_plaintext(&listener.name, &names);
         }
         let is_plaintext =
             |it: &Endpoint| self.protocol_of(&it.name) == Some(ListenerProtocol::Plaintext);
         let is_unsecured = listeners.iter().all(is_plaintext);
         let clients = match listeners.len() <= 1 && is_unsecured {
             true => vec![self.adaptive(listeners.first(), &advertised)],
-            false => self.named(&listeners, &advertised),
+            false => self.named_clients(&listeners, &advertised),
         };
         let protocol = names.first().and_then(|name| self.protocol_of(name));
         Table {
@@ -243,7 +243,7 @@ impl Reader<'_> {
                     configured,
                     format!("`{element}` is not NAME://host:port; {reason}"),
                 );
-            } else if endpoints.iter().any(|known| known.name == name) {
+            } else if endpoints.iter().any(|existing| existing.name == name) {
                 self.reject(configured, format!("two listeners are named {name}"));
             } else {
                 let address = configured.with_text(address);
@@ -257,12 +257,12 @@ impl Reader<'_> {
         let name = listener.map_or(DEFAULT_NAME, |listener| &listener.name);
         // With one listener on each side the names need not match, unless that hides a protocol.
         let own = match advertised {
-            [only]
+            [endpoint]
                 if self
-                    .protocol_of(&only.name)
+                    .protocol_of(&endpoint.name)
                     .is_none_or(|it| it == ListenerProtocol::Plaintext) =>
             {
-                Some(only.address.clone())
+                Some(endpoint.address.clone())
             }
             _ => {
                 self.check_advertised(advertised, |advertised| advertised == name);
@@ -290,7 +290,7 @@ impl Reader<'_> {
         }
     }
 
-    fn named(&mut self, listeners: &[Endpoint], advertised: &[Endpoint]) -> Vec<Client> {
+    fn named_clients(&mut self, listeners: &[Endpoint], advertised: &[Endpoint]) -> Vec<Client> {
         self.check_advertised(advertised, |name| {
             listeners.iter().any(|it| it.name == name)
         });

@@ -30,7 +30,7 @@ fn layers(file: &str, variables: &str) -> Layers {
 }
 
 #[track_caller]
-fn built(file: &str, variables: &str) -> Effective {
+fn build_config(file: &str, variables: &str) -> Effective {
     layers(file, variables).build().unwrap()
 }
 
@@ -72,7 +72,7 @@ fn advertised_listeners_are_matched_by_name_and_the_inter_broker_one_is_first() 
         "INSIDE Plaintext 127.0.0.1:19092 kafka:19092",
         "OUTSIDE Plaintext 0.0.0.0:9092 localhost:9092",
     ];
-    assert_eq!(described(&built(file, "").config), expected);
+    assert_eq!(described(&build_config(file, "").config), expected);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
         KAFKA_JMX_PORT=9101";
     let Effective {
         config, warnings, ..
-    } = built("num.partitions=9", variables);
+    } = build_config("num.partitions=9", variables);
     assert_eq!(
         described(&config),
         ["KAFKA Adaptive 0.0.0.0:29092 kafka:29092"]
@@ -101,8 +101,8 @@ fn variables_set_properties_and_listeners_follow_the_advertised_ones() {
         warnings,
         ["these are not broker settings and are ignored: KAFKA_JMX_PORT"]
     );
-    let own = format!("{variables}\nMILLRACE_NUM_PARTITIONS=4");
-    let config = built("kafka=127.0.0.1:1\nlog.retention.ms=5", &own).config;
+    let with_override = format!("{variables}\nMILLRACE_NUM_PARTITIONS=4");
+    let config = build_config("kafka=127.0.0.1:1\nlog.retention.ms=5", &with_override).config;
     assert_eq!(
         described(&config),
         ["KAFKA Adaptive 127.0.0.1:1 kafka:29092"]
@@ -135,7 +135,7 @@ fn a_listener_gets_its_users_however_its_name_is_spelled() {
             "KAFKA_CLIENT_USERS=app\nKAFKA_CLIENT_PASSWORDS=secret".to_owned(),
         ),
     ] {
-        let config = built(&file, &variables).config;
+        let config = build_config(&file, &variables).config;
         assert_eq!(
             described(&config),
             ["SASL_PLAINTEXT SaslPlaintext 0.0.0.0:9092 - app=secret"]
@@ -165,7 +165,7 @@ fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
         "B SaslSsl 0.0.0.0:2 - b=y",
         "C Plaintext 0.0.0.0:3 -",
     ];
-    assert_eq!(described(&built(file, &options).config), expected);
+    assert_eq!(described(&build_config(file, &options).config), expected);
     std::fs::write(&path, sections.replace("b.Kafka", "d.Kafka")).unwrap();
     assert!(rejection(file, &options).contains("no listener reads it"));
     std::fs::remove_file(&path).unwrap();
@@ -176,7 +176,7 @@ fn a_jaas_file_has_a_section_for_a_listener_or_for_all() {
 fn an_empty_host_and_an_authorizer_keep_the_adaptive_port() {
     let file = "listeners=PLAINTEXT://:9092\nadvertised.listeners=PLAINTEXT://:9092
         authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
-    let config = built(file, "").config;
+    let config = build_config(file, "").config;
     assert_eq!(described(&config), ["KAFKA Adaptive 0.0.0.0:9092 :9092"]);
     assert_eq!(
         (config.has_authorizer, config.security),
@@ -188,7 +188,7 @@ fn an_empty_host_and_an_authorizer_keep_the_adaptive_port() {
 fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
     let Effective {
         config, warnings, ..
-    } = built(THREE_VOTERS, "");
+    } = build_config(THREE_VOTERS, "");
     let cluster = config.cluster().unwrap();
     assert!(config.derives_peer_keys && cluster.files.is_none());
     assert_eq!(cluster.id.0, std::array::from_fn(|at| at as u8));
@@ -207,7 +207,7 @@ fn a_plaintext_controller_listener_forms_a_cluster_without_certificates() {
 
     let observer = "KAFKA_NODE_ID=4\nKAFKA_PROCESS_ROLES=broker\nKAFKA_LISTENERS=PLAINTEXT://:9092
         KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k4:9092";
-    let config = built(THREE_VOTERS, observer).config;
+    let config = build_config(THREE_VOTERS, observer).config;
     assert_eq!(config.quic_endpoint(config.quic), ("k4".to_owned(), 9644));
     let secured = rejection(
         THREE_VOTERS,
@@ -228,7 +228,7 @@ fn a_sasl_controller_listener_needs_a_password() {
     let password = |variables: &str| {
         let Effective {
             config, warnings, ..
-        } = built(&file, variables);
+        } = build_config(&file, variables);
         assert!(config.derives_peer_keys && config.quic.port() == 9093);
         assert!(
             !warnings.concat().contains("no effect: sasl.mech"),
@@ -273,20 +273,22 @@ fn a_sasl_controller_listener_needs_a_password() {
     }
     // Running clusters with a PLAINTEXT listener must keep their keys.
     assert_eq!(
-        built(THREE_VOTERS, variable).config.controller_password,
+        build_config(THREE_VOTERS, variable)
+            .config
+            .controller_password,
         None
     );
 
     let warns = |file: &str| {
-        built(file, variable)
+        build_config(file, variable)
             .warnings
             .concat()
             .contains("no effect: KAFKA_CONTROLLER_PASSWORD")
     };
     assert!(warns(THREE_VOTERS) && !warns(&file));
 
-    let running = built(&file, variable).config;
-    let next = built(&file, "KAFKA_CONTROLLER_PASSWORD=new").config;
+    let running = build_config(&file, variable).config;
+    let next = build_config(&file, "KAFKA_CONTROLLER_PASSWORD=new").config;
     let pending = super::super::differences(&running.updated(&next), &next);
     assert_eq!(pending, ["the password of the controller listener"]);
 }
@@ -295,7 +297,7 @@ fn a_sasl_controller_listener_needs_a_password() {
 fn initial_controllers_are_the_voters() {
     let file = "node.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093
         controller.quorum.bootstrap.servers=k0:9093,k1:9093";
-    let config = built(
+    let config = build_config(
         file,
         "KAFKA_INITIAL_CONTROLLERS=0@k0:9093:AAECAwQFBgcICQoLDA0ODw,1@[::1]:9093:",
     )
@@ -309,19 +311,19 @@ fn initial_controllers_are_the_voters() {
     assert_eq!(voters.collect::<Vec<_>>(), ["0@k0:9093", "1@[::1]:9093"]);
     assert_eq!(config.probe_address, None);
     let variables = "KAFKA_INITIAL_CONTROLLERS=1@k1:9093:a\nMILLRACE_LOG_KAFKA_READY_LINES=true";
-    let config = built(file, variables).config;
+    let config = build_config(file, variables).config;
     assert!(config.cluster().is_none());
     assert_eq!(config.probe_address.unwrap().to_string(), "0.0.0.0:9093");
 }
 
 #[test]
 fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
-    let (local, all) = ("127.0.0.1:9644", "0.0.0.0:9644");
-    let one = "listeners=PLAINTEXT://localhost:9092";
+    let (local, wildcard) = ("127.0.0.1:9644", "0.0.0.0:9644");
+    let single_listener = "listeners=PLAINTEXT://localhost:9092";
     for (file, variables, quic) in [
-        (one, "", local),
+        (single_listener, "", local),
         (
-            one,
+            single_listener,
             "KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:9093",
             local,
         ),
@@ -330,29 +332,33 @@ fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
             "KAFKA_LISTENERS=PLAINTEXT://[::1]:1,SSL://127.0.0.1:2",
             local,
         ),
-        ("", "KAFKA_LISTENERS=PLAINTEXT://[::1]:1,SSL://:2", all),
+        ("", "KAFKA_LISTENERS=PLAINTEXT://[::1]:1,SSL://:2", wildcard),
         (
             "",
             "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:1",
-            all,
+            wildcard,
         ),
-        ("", "MILLRACE_KAFKA=127.0.0.1:9092", all),
-        (one, "MILLRACE_QUIC=:9644", all),
-        (one, "MILLRACE_ADVERTISED_QUIC=k1:9644", all),
+        ("", "MILLRACE_KAFKA=127.0.0.1:9092", wildcard),
+        (single_listener, "MILLRACE_QUIC=:9644", wildcard),
+        (
+            single_listener,
+            "MILLRACE_ADVERTISED_QUIC=k1:9644",
+            wildcard,
+        ),
         (
             THREE_VOTERS,
             "KAFKA_NODE_ID=4\nKAFKA_LISTENERS=PLAINTEXT://localhost:1\nKAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k4:1",
-            all,
+            wildcard,
         ),
     ] {
-        let effective = built(file, variables);
+        let effective = build_config(file, variables);
         assert_eq!(
             effective.config.quic.to_string(),
             quic,
             "{file} {variables}"
         );
-        let shown = effective.to_toml().contains("\nquic = \"127.0.0.1:9644\"");
-        assert_eq!(shown, quic == local, "{file} {variables}");
+        let is_printed = effective.to_toml().contains("\nquic = \"127.0.0.1:9644\"");
+        assert_eq!(is_printed, quic == local, "{file} {variables}");
     }
 }
 
@@ -360,9 +366,12 @@ fn loopback_listeners_confine_the_native_port_of_a_standalone_broker() {
 fn unprefixed_variables_apply_only_with_kafka_variables() {
     let unprefixed = "CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qk\nNODE_ID=7\nNODE_ROLE=combined
         CREATE_TOPICS=orders:3:1:compact\nKAFKA_PORT=tcp://10.0.0.1:9092\nKAFKA_BOOTSTRAP_SERVERS=a:1";
-    assert_eq!(built("", unprefixed).config, built("", "").config);
+    assert_eq!(
+        build_config("", unprefixed).config,
+        build_config("", "").config
+    );
     let variables = format!("{unprefixed}\nKAFKA_CONTROLLER_QUORUM_VOTERS=7@unknown.invalid:9093");
-    let config = built("", &variables).config;
+    let config = build_config("", &variables).config;
     assert!(config.cluster().is_none());
     assert_eq!((config.node_id, config.quic.port()), (7, 9644));
     assert_eq!(
@@ -377,7 +386,7 @@ fn a_standalone_broker_adopts_the_cluster_id_only_for_a_new_directory() {
     let dir = tempfile::tempdir().unwrap();
     let id_with = |id: &str| {
         let file = format!("log.dirs={}\ncluster.id={id}", dir.path().display());
-        let config = built(&file, "").config;
+        let config = build_config(&file, "").config;
         let directory = config.open_data_dir().unwrap();
         config
             .cluster_id_for_kafka_clients(directory.cluster_id())
@@ -397,7 +406,7 @@ fn tls_settings_of_a_listener_override_the_brokers() {
         ssl.client.auth=REQUIRED\nssl.enabled.protocols=TLSv1.1,TLSv1.3
         listener.name.sasl_ssl.ssl.keystore.key=KEY\\nTEXT\nlistener.name.sasl_ssl.ssl.keystore.certificate.chain=CHAIN
         listener.name.sasl_ssl.max.connections=5\nlistener.name.sasl_ssl.plain.connections.max.reauth.ms=90000";
-    let listeners = built(file, "").config.kafka_listeners();
+    let listeners = build_config(file, "").config.kafka_listeners();
     let expected = TlsOptions {
         key: Some(KeySource::Store {
             path: "/k.jks".into(),
@@ -443,11 +452,15 @@ fn container_image_variables_locate_stores_and_passwords() {
         key_password: None,
     };
     assert_eq!(
-        built("", &apache).config.named_listeners[0].tls.key,
+        build_config("", &apache).config.named_listeners[0].tls.key,
         Some(store)
     );
     let bitnami = "KAFKA_CFG_LISTENERS=SSL://:9093\nKAFKA_TLS_TYPE=PEM\nKAFKA_CERTS_DIR=/certs";
-    let tls = built("", bitnami).config.kafka_listeners().remove(0).tls;
+    let tls = build_config("", bitnami)
+        .config
+        .kafka_listeners()
+        .remove(0)
+        .tls;
     assert_eq!(tls.client_auth, ClientAuth::Required);
     let mut files = tls.files();
     files.sort();
@@ -457,8 +470,8 @@ fn container_image_variables_locate_stores_and_passwords() {
         "/certs/kafka.truststore.pem",
     ];
     assert_eq!(files, expected.map(Path::new));
-    let config = built("", &format!("{bitnami}\nKAFKA_TLS_SSL_CLIENT_AUTH=none")).config;
-    assert!(config.named_listeners[0].admits_anonymous());
+    let config = build_config("", &format!("{bitnami}\nKAFKA_TLS_SSL_CLIENT_AUTH=none")).config;
+    assert!(config.named_listeners[0].allows_anonymous());
 }
 
 #[test]
@@ -466,8 +479,8 @@ fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
     let bitnami = "KAFKA_CFG_LISTENERS=SSL://:9093
         KAFKA_CERTS_DIR=/certs
         KAFKA_CERTIFICATE_PASSWORD=secret";
-    let tls = |more: &str| {
-        let config = built("", &format!("{bitnami}\n{more}")).config;
+    let tls = |extra: &str| {
+        let config = build_config("", &format!("{bitnami}\n{extra}")).config;
         config.kafka_listeners().remove(0).tls
     };
     let with_store = tls("KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own.jks");
@@ -486,8 +499,9 @@ fn bitnami_requires_client_certificates_wherever_the_key_comes_from() {
         [Path::new("/certs/kafka.truststore.jks")]
     );
 
-    let without = tls("KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own.jks\nKAFKA_TLS_CLIENT_AUTH=none");
-    assert_eq!(without.client_auth, ClientAuth::None);
+    let without_client_auth =
+        tls("KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own.jks\nKAFKA_TLS_CLIENT_AUTH=none");
+    assert_eq!(without_client_auth.client_auth, ClientAuth::None);
 }
 
 #[test]
@@ -502,7 +516,7 @@ fn listeners_that_follow_from_the_advertised_ones_keep_an_explicit_host() {
         KAFKA_ADVERTISED_LISTENERS=A://a:1,B://b:2
         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT";
     let expected = ["A Plaintext 127.0.0.1:1 a:1", "B Plaintext 127.0.0.1:2 b:2"];
-    assert_eq!(described(&built("", variables).config), expected);
+    assert_eq!(described(&build_config("", variables).config), expected);
 }
 
 #[test]
@@ -514,7 +528,7 @@ fn listener_token_settings_apply_to_the_broker() {
     );
     assert!(rejection(&file, "").contains("a broker has one issuer"));
     let other = "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512";
-    assert!(built(&file, other).config.has_issuer());
+    assert!(build_config(&file, other).config.has_issuer());
 }
 
 #[test]
@@ -706,7 +720,7 @@ fn harmless_settings_of_the_previous_release_start_with_a_warning() {
     ] {
         let Effective {
             config, warnings, ..
-        } = built(file, "");
+        } = build_config(file, "");
         assert!(warnings.concat().contains(warning), "{file}: {warnings:?}");
         assert!(config.named_listeners.is_empty(), "{file}");
         assert_eq!(
@@ -715,7 +729,7 @@ fn harmless_settings_of_the_previous_release_start_with_a_warning() {
             "{file}"
         );
     }
-    built(
+    build_config(
         THREE_VOTERS,
         "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k1:9092,CONTROLLER://0.0.0.0:9093",
     );
@@ -730,7 +744,7 @@ fn a_file_with_all_defaults_of_kafka_is_accepted() {
     let mut lines: Vec<String> = defaults.collect();
     lines.push("sasl.enabled.mechanisms=GSSAPI".to_owned());
     assert!(
-        built(&lines.join("\n"), "")
+        build_config(&lines.join("\n"), "")
             .config
             .named_listeners
             .is_empty()
@@ -748,7 +762,7 @@ fn a_dynamic_quorum_is_accepted_only_if_its_controller_can_be_this_node() {
     };
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     let by_name = format!("{}.example:9093", name.trim());
-    for own in [
+    for address in [
         "localhost:9093",
         "127.0.0.1:9093",
         "[::1]:9093",
@@ -756,7 +770,10 @@ fn a_dynamic_quorum_is_accepted_only_if_its_controller_can_be_this_node() {
         "clients.example:9093",
         by_name.as_str(),
     ] {
-        assert!(built(&file(own), "").config.cluster().is_none(), "{own}");
+        assert!(
+            build_config(&file(address), "").config.cluster().is_none(),
+            "{address}"
+        );
     }
     for other in ["other.example:9093", "own.example:29093", "192.0.2.1:9093"] {
         assert!(
@@ -782,7 +799,7 @@ fn security_variables_are_rejected_in_a_file() {
             "{line}"
         );
     }
-    let harmless = built("KAFKA_HEAP_OPTS=-Xmx1G\nKAFKA_OPTS=-Xss1m", "");
+    let harmless = build_config("KAFKA_HEAP_OPTS=-Xmx1G\nKAFKA_OPTS=-Xss1m", "");
     assert!(harmless.warnings.concat().contains("KAFKA_HEAP_OPTS"));
 }
 
@@ -792,11 +809,11 @@ fn all_errors_are_reported_at_once() {
         ssl.keystore.location=/missing/k.jks\nssl.truststore.location=/missing/t.jks\nssl.client.auth=required
         ssl.principal.mapping.rules=RULE:a";
     let error = layers(file, "")
-        .checking_certificates()
+        .with_certificate_checks()
         .build()
         .unwrap_err();
     assert!(
-        matches!(&error, ConfigError::Several(all) if all.len() == 7),
+        matches!(&error, ConfigError::Multiple(errors) if errors.len() == 7),
         "{error}"
     );
     let error = error.to_string();
@@ -810,15 +827,15 @@ fn all_errors_are_reported_at_once() {
 fn secrets_are_never_printed_and_the_rest_can_be_read_back() {
     let public = "listeners=SASL_SSL://:1,PLAINTEXT://:2\nadvertised.listeners=SASL_SSL://:0,PLAINTEXT://a:2
         ssl.keystore.location=/k\nlistener.name.sasl_ssl.max.connections=3\nmax.connections.per.ip=2147483647\n";
-    let effective = built(public, "");
-    let again = |text: &str| {
+    let effective = build_config(public, "");
+    let reload = |text: &str| {
         Layers::default()
             .toml(text, Path::new("a.toml"))
             .unwrap()
             .build()
     };
     assert_eq!(
-        again(&effective.to_toml()).unwrap().config,
+        reload(&effective.to_toml()).unwrap().config,
         effective.config
     );
 
@@ -831,7 +848,7 @@ fn secrets_are_never_printed_and_the_rest_can_be_read_back() {
     let printed = format!("{layers:?} {effective:?} {}", effective.to_toml());
     assert!(!printed.contains("SECRET"), "{printed}");
     assert!(
-        again(&effective.to_toml())
+        reload(&effective.to_toml())
             .unwrap_err()
             .to_string()
             .contains("real value")
@@ -841,7 +858,7 @@ fn secrets_are_never_printed_and_the_rest_can_be_read_back() {
 }
 
 #[test]
-fn damaged_configurations_never_panic_or_lose_a_protocol() {
+fn malformed_configurations_never_panic_or_lose_a_protocol() {
     let mut random = fastrand::Rng::with_seed(39);
     let pieces = [",", ":", "://", "@", "[::]", "\"", "\\", "ä", " ", "=", ""];
     for _ in 0..500 {
@@ -858,7 +875,7 @@ fn damaged_configurations_never_panic_or_lose_a_protocol() {
         if let Ok(effective) = layers(&lines.join("\n"), "").build() {
             let listeners = effective.config.kafka_listeners();
             let mut on_port = listeners.iter().filter(|it| it.bind[0].port() == 9092);
-            assert!(on_port.all(|it| !it.admits_anonymous()), "{lines:?}");
+            assert!(on_port.all(|it| !it.allows_anonymous()), "{lines:?}");
         }
     }
 }

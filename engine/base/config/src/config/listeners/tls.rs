@@ -49,14 +49,14 @@ pub(super) fn options(
         return options;
     };
     options.trust = trust(scope, report);
-    let lacking = "no CA verifies client certificates; set ssl.truststore.location, ssl.truststore.certificates or tls.client.ca.file";
+    let reason = "no CA verifies client certificates; set ssl.truststore.location, ssl.truststore.certificates or tls.client.ca.file";
     match (
         options.trust.is_some() || config.tls_client_ca.0.is_some(),
         client_auth,
     ) {
         (true, _) => options.client_auth = client_auth,
-        (false, ClientAuth::Required) => report.reject(configured.rejected(lacking)),
-        (false, _) => report.explain(lacking, &configured.name),
+        (false, ClientAuth::Required) => report.reject(configured.rejected(reason)),
+        (false, _) => report.explain(reason, &configured.name),
     }
     options
 }
@@ -108,11 +108,11 @@ pub(in super::super) fn check_files(config: &Config, layer: &Layer, report: &mut
             .https()
             .map(|options| ("HTTPS".to_owned(), options, true)),
     );
-    let own = TlsOptions {
+    let broker_options = TlsOptions {
         key: config.own_key(),
         ..TlsOptions::default()
     };
-    all.push(("the broker's certificate".to_owned(), own, false));
+    all.push(("the broker's certificate".to_owned(), broker_options, false));
     let mut checked = vec![TlsOptions::default()];
     for (owner, options, is_declared) in all {
         if checked.contains(&options) || !(is_declared || report.has_errors()) {
@@ -168,7 +168,7 @@ fn client_auth<'a>(
     if client_auth == ClientAuth::None {
         return None;
     }
-    if protocol == ListenerProtocol::SaslSsl && scope.own(CLIENT_AUTH).is_none() {
+    if protocol == ListenerProtocol::SaslSsl && scope.override_value(CLIENT_AUTH).is_none() {
         report.add_warning(format!(
             "as in Kafka, {CLIENT_AUTH} does not apply to the SASL_SSL listener {}; set listener.name.{}.{CLIENT_AUTH} to ask for certificates there",
             scope.listener,
@@ -219,7 +219,7 @@ fn store<'a>(
     inline: &str,
     report: &mut Report,
 ) -> Option<Store<'a>> {
-    let configured = match (scope.own(location), scope.own(inline)) {
+    let configured = match (scope.override_value(location), scope.override_value(inline)) {
         (None, None) => (scope.get(location), scope.get(inline)),
         own => own,
     };
@@ -244,8 +244,8 @@ fn key(scope: Scope<'_>, report: &mut Report) -> Option<KeySource> {
     match store(scope, LOCATION, "ssl.keystore.key", report) {
         Some(Store::File(location)) => {
             // The broker's key file does not belong to a listener's own store.
-            let key_file = match scope.own(LOCATION) {
-                Some(_) => scope.own(KEY_FILE),
+            let key_file = match scope.override_value(LOCATION) {
+                Some(_) => scope.override_value(KEY_FILE),
                 None => scope.get(KEY_FILE),
             };
             Some(match key_file {
@@ -275,7 +275,10 @@ fn key(scope: Scope<'_>, report: &mut Report) -> Option<KeySource> {
         None => {
             if let Some(part) = scope.get(CHAIN) {
                 report.reject(part.rejected("ssl.keystore.key must be set too"));
-            } else if let Some(part) = scope.get(KEY_FILE).or(scope.own("ssl.keystore.password")) {
+            } else if let Some(part) = scope
+                .get(KEY_FILE)
+                .or(scope.override_value("ssl.keystore.password"))
+            {
                 report.reject(part.rejected(format!("{LOCATION} must be set too")));
             }
             None

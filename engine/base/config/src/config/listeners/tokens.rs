@@ -27,25 +27,34 @@ pub(super) fn resolve(
         .iter()
         .filter(|(_, it)| enables_tokens(it))
         .collect();
-    let settings = catalogue::brokers().filter(|it| it.without_effect().is_none());
+    let settings = catalogue::brokers().filter(|it| it.no_effect_reason().is_none());
     let names = settings.map(|setting| setting.row.name);
     for name in names.filter(|name| name.starts_with("sasl.oauthbearer.")) {
         for (scope, _) in listeners.iter().filter(|(_, it)| !enables_tokens(it)) {
-            if let Some(unused) = scope.own(name) {
+            if let Some(unused) = scope.override_value(name) {
                 report.explain("their listener does not enable OAUTHBEARER", &unused.name);
             }
         }
-        let Some(own) = users.iter().find_map(|(scope, _)| scope.own(name)) else {
+        let Some(listener_value) = users
+            .iter()
+            .find_map(|(scope, _)| scope.override_value(name))
+        else {
             continue;
         };
-        let differs = |scope: &Scope<'_>| scope.get(name).is_none_or(|it| it.text != own.text);
+        let differs = |scope: &Scope<'_>| {
+            scope
+                .get(name)
+                .is_none_or(|it| it.text != listener_value.text)
+        };
         if let Some((other, _)) = users.iter().find(|(scope, _)| differs(scope)) {
-            report.reject(own.rejected(format!(
+            report.reject(listener_value.rejected(format!(
                 "the listener {} also enables OAUTHBEARER and has another value, but a broker has one issuer; set {name} without a prefix",
                 other.listener
             )));
         }
-        config.settings_of_kafka.insert(name, own.text.clone());
+        config
+            .settings_of_kafka
+            .insert(name, listener_value.text.clone());
     }
     let configured = |name: &str| config.settings_of_kafka.get(name).map(String::as_str);
     for error in IssuerSettings::parse(configured)

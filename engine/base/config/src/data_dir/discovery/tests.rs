@@ -44,7 +44,7 @@ impl Disks {
         let opened = disks.open("a b", &[]).unwrap();
         let set = opened.directories();
         assert_eq!(set.directory_of(log(0)), Some(DirectoryIndex(0)));
-        assert_ne!(opened.clean_from(), Some(NO_LOGS));
+        assert_ne!(opened.previous_broker_epoch(), Some(NO_LOGS));
         set.assign(log(1), DirectoryIndex(1));
         set.save().unwrap();
         disks.create("b", 1);
@@ -135,7 +135,10 @@ fn the_metadata_directory_is_replaced_only_on_request() {
     disks.assert_rejected("a b", &[], &format!("lost.log.dirs={}", disks.ids[0]));
     assert!(!disks.path("a").join(META).exists());
     assert_eq!(
-        disks.open("a b", &disks.ids[..1]).unwrap().clean_from(),
+        disks
+            .open("a b", &disks.ids[..1])
+            .unwrap()
+            .previous_broker_epoch(),
         Some(NO_LOGS)
     );
     let opened = disks.open("a b", &[]).unwrap();
@@ -156,7 +159,7 @@ fn a_rebuilt_table_means_lost_logs_until_the_broker_has_registered() {
     disks.assert_rejected("a b c", &[], "table is lost");
     drop(disks.open("a b", &[]).unwrap());
     let opened = disks.open("a b", &[]).unwrap();
-    assert_eq!(opened.clean_from(), Some(NO_LOGS));
+    assert_eq!(opened.previous_broker_epoch(), Some(NO_LOGS));
     assert_eq!(
         opened.directories().directory_of(log(1)),
         Some(DirectoryIndex(1))
@@ -164,7 +167,10 @@ fn a_rebuilt_table_means_lost_logs_until_the_broker_has_registered() {
     opened.directories().clear_rebuilt();
     opened.directories().save().unwrap();
     drop(opened);
-    assert_eq!(disks.open("a b", &[]).unwrap().clean_from(), None);
+    assert_eq!(
+        disks.open("a b", &[]).unwrap().previous_broker_epoch(),
+        None
+    );
 }
 
 #[test]
@@ -210,8 +216,8 @@ fn a_copy_with_later_records_is_not_removed() {
 #[test]
 fn each_copy_of_the_meta_file_repairs_the_other() {
     let disks = Disks::new();
-    type Damage = fn(Vec<u8>) -> Option<Vec<u8>>;
-    let damages: [Damage; 5] = [
+    type Corruption = fn(Vec<u8>) -> Option<Vec<u8>>;
+    let corruptions: [Corruption; 5] = [
         |text| {
             Some(
                 text.iter()
@@ -225,7 +231,7 @@ fn each_copy_of_the_meta_file_repairs_the_other() {
         |_| None,
     ];
     let mut epoch = disks.open("a b", &[]).unwrap().epoch();
-    for damage in damages {
+    for damage in corruptions {
         for name in [META, META_COPY] {
             for path in ["a", "b"].map(|it| disks.path(it).join(name)) {
                 match damage(fs::read(&path).unwrap()) {
@@ -260,5 +266,8 @@ fn a_mount_point_without_its_disk_is_not_formatted() {
     disks.unmount("b");
     assert_eq!(failures(&disks.open("a b", &[]).unwrap()), [None]);
     disks.assert_rejected("a b", &disks.ids[1..], "nothing is mounted");
-    assert_eq!(disks.open("new", &[]).unwrap().clean_from(), Some(NO_LOGS));
+    assert_eq!(
+        disks.open("new", &[]).unwrap().previous_broker_epoch(),
+        Some(NO_LOGS)
+    );
 }

@@ -16,9 +16,9 @@ use super::{OneWayRoute, Packet, REBOOT, Transport};
 
 /// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum CloseReason {
     /// This end closed it.
-    Here,
+    LocallyClosed,
     /// The peer closed it.
     Closed {
         /// The peer's error code.
@@ -27,7 +27,7 @@ pub enum Lost {
         reason: Bytes,
     },
     /// The idle timeout expired.
-    Silent,
+    TimedOut,
     /// The peer no longer knows the connection.
     Reset,
 }
@@ -62,7 +62,7 @@ struct State {
 
 #[derive(Default)]
 struct Side {
-    lost: Option<Lost>,
+    lost: Option<CloseReason>,
     /// Whether this end's process has ended. Nothing that its tasks still send is delivered.
     is_dead: bool,
     /// Streams opened by the peer, as this end's read and write pipes.
@@ -75,12 +75,12 @@ impl Link {
         let mut state = State::default();
         if transport == Transport::Tcp {
             // A TCP connection has one stream, which both ends have from the start.
-            let (there, back) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
-            let [caller, called] = &mut state.sides;
+            let (forward, reverse) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
+            let [caller, callee] = &mut state.sides;
             caller
                 .incoming
-                .push_back((Arc::clone(&back), Arc::clone(&there)));
-            called.incoming.push_back((there, back));
+                .push_back((Arc::clone(&reverse), Arc::clone(&forward)));
+            callee.incoming.push_back((forward, reverse));
         }
         Arc::new(Self {
             ends,
@@ -95,11 +95,11 @@ impl Link {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn is_of(&self, process: ProcessId) -> bool {
+    pub(super) fn involves(&self, process: ProcessId) -> bool {
         self.ends.iter().any(|end| end.process == process)
     }
 
-    fn way_from(&self, end: usize) -> OneWayRoute {
+    fn route_from(&self, end: usize) -> OneWayRoute {
         OneWayRoute {
             from: self.ends[end].process,
             to: self.ends[1 - end].process,
@@ -107,7 +107,7 @@ impl Link {
     }
 
     /// Marks the connection as lost for one end, unless it already is.
-    fn lose(&self, end: usize, reason: Lost) {
+    fn disconnect(&self, end: usize, reason: CloseReason) {
         let (pipes, waiting) = {
             let mut state = self.state();
             if state.sides[end].lost.is_some() {
@@ -122,24 +122,30 @@ impl Link {
         pipes.iter().for_each(|pipe| pipe.wake_all());
     }
 
-    fn lose_after(self: &Arc<Self>, shared: &Shared, time: Duration, end: usize, reason: Lost) {
+    fn disconnect_after(
+        self: &Arc<Self>,
+        shared: &Shared,
+        time: Duration,
+        end: usize,
+        reason: CloseReason,
+    ) {
         let link = Arc::clone(self);
-        let lose = Box::new(move |_: &Shared| link.lose(end, reason));
-        shared.network.after(shared, time, lose);
+        let disconnect = Box::new(move |_: &Shared| link.disconnect(end, reason));
+        shared.network.after(shared, time, disconnect);
     }
 
-    /// Handles the cut numbered `since` on `way`. If it lasts for the idle timeout, the receiving
+    /// Handles the cut numbered `since` on `route`. If it lasts for the idle timeout, the receiving
     /// end of a QUIC connection times out, and the other end follows one timeout later.
-    pub(super) fn handle_cut(self: &Arc<Self>, shared: &Shared, way: OneWayRoute, since: u64) {
-        let listening = (0..2).find(|end| self.way_from(1 - end) == way);
+    pub(super) fn handle_cut(self: &Arc<Self>, shared: &Shared, route: OneWayRoute, since: u64) {
+        let listening = (0..2).find(|end| self.route_from(1 - end) == route);
         let (Some(end), Transport::Quic) = (listening, self.transport) else {
             return;
         };
         let link = Arc::clone(self);
         let give_up = move |shared: &Shared| {
-            if shared.network.is_cut_since(way, since) && link.state().sides[end].lost.is_none() {
-                link.lose(end, Lost::Silent);
-                link.lose_after(shared, link.timeout, 1 - end, Lost::Silent);
+            if shared.network.is_cut_since(route, since) && link.state().sides[end].lost.is_none() {
+                link.disconnect(end, CloseReason::TimedOut);
+                link.disconnect_after(shared, link.timeout, 1 - end, CloseReason::TimedOut);
             }
         };
         shared
@@ -148,7 +154,7 @@ impl Link {
     }
 
     /// Handles the termination of the process at one end.
-    pub(super) fn process_ends(
+    pub(super) fn handle_process_exit(
         self: &Arc<Self>,
         shared: &Shared,
         process: ProcessId,
@@ -158,13 +164,17 @@ impl Link {
             self.state().sides[end].is_dead = true;
             match (self.transport, has_power) {
                 (Transport::Quic, _) => {
-                    self.lose_after(shared, self.timeout, 1 - end, Lost::Silent);
+                    self.disconnect_after(shared, self.timeout, 1 - end, CloseReason::TimedOut);
                 }
                 (Transport::Tcp, true) => {
                     let link = Arc::clone(self);
-                    self.send(shared, end, move |_| link.lose(1 - end, Lost::Reset));
+                    self.send(shared, end, move |_| {
+                        link.disconnect(1 - end, CloseReason::Reset)
+                    });
                 }
-                (Transport::Tcp, false) => self.lose_after(shared, REBOOT, 1 - end, Lost::Reset),
+                (Transport::Tcp, false) => {
+                    self.disconnect_after(shared, REBOOT, 1 - end, CloseReason::Reset)
+                }
             }
         }
     }
@@ -177,7 +187,7 @@ impl Link {
         arrival: impl FnOnce(&Shared) + 'static,
     ) {
         let packet = Packet {
-            way: self.way_from(from),
+            route: self.route_from(from),
             transport: self.transport,
             arrival: Box::new(arrival),
         };
@@ -249,7 +259,7 @@ impl Connection {
 
     /// Returns why the connection ended, if it has.
     #[must_use]
-    pub fn lost(&self) -> Option<Lost> {
+    pub fn lost(&self) -> Option<CloseReason> {
         self.0.link.state().sides[self.0.end].lost.clone()
     }
 
@@ -261,7 +271,7 @@ impl Connection {
     }
 
     /// Waits until the connection ends.
-    pub async fn closed(&self) -> Lost {
+    pub async fn closed(&self) -> CloseReason {
         self.wait_on(|side| side.lost.clone()).await
     }
 
@@ -269,10 +279,10 @@ impl Connection {
     ///
     /// # Errors
     /// The connection is lost.
-    pub fn open(&self) -> Result<(Outgoing, Incoming), Lost> {
+    pub fn open(&self) -> Result<(Outgoing, Incoming), CloseReason> {
         self.lost().map_or(Ok(()), Err)?;
-        let (there, back) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
-        Ok(self.streams((back, there), false))
+        let (forward, reverse) = (Arc::<Pipe>::default(), Arc::<Pipe>::default());
+        Ok(self.streams((reverse, forward), false))
     }
 
     /// Waits for the next stream that the peer opens, or returns the single stream of a TCP
@@ -280,7 +290,7 @@ impl Connection {
     ///
     /// # Errors
     /// The connection is lost.
-    pub async fn accept(&self) -> Result<(Outgoing, Incoming), Lost> {
+    pub async fn accept(&self) -> Result<(Outgoing, Incoming), CloseReason> {
         let incoming = |side: &mut Side| {
             let incoming = side.incoming.pop_front().map(Ok);
             incoming.or_else(|| side.lost.clone().map(Err))
@@ -354,10 +364,10 @@ impl Holder {
         if self.link.state().sides[self.end].lost.is_some() {
             return;
         }
-        self.link.lose(self.end, Lost::Here);
+        self.link.disconnect(self.end, CloseReason::LocallyClosed);
         let (link, other) = (Arc::clone(&self.link), 1 - self.end);
         let reason = Bytes::copy_from_slice(reason);
-        self.transmit(move |_| link.lose(other, Lost::Closed { code, reason }));
+        self.transmit(move |_| link.disconnect(other, CloseReason::Closed { code, reason }));
     }
 }
 

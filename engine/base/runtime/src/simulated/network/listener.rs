@@ -17,7 +17,7 @@ use super::{OneWayRoute, Packet, Transport, address, process_at};
 use crate::sleep;
 
 /// The retry interval of a connection attempt.
-const REPEATED_AFTER: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The first ephemeral port.
 const FIRST_OWN_PORT: u16 = 32_768;
@@ -63,19 +63,19 @@ impl Listeners {
     /// Selects the listener for a connection attempt.
     fn find(&self, call: &Call, draw: impl FnOnce(usize) -> usize) -> Option<Rc<Queue>> {
         let listeners = self.0.borrow();
-        let here = listeners.get(&(call.to, call.transport))?;
+        let bound = listeners.get(&(call.to, call.transport))?;
         match call.shard {
-            Some(shard) => here.iter().find(|queue| queue.shard == shard).cloned(),
-            None if here.is_empty() => None,
-            None => Some(Rc::clone(&here[draw(here.len())])),
+            Some(shard) => bound.iter().find(|queue| queue.shard == shard).cloned(),
+            None if bound.is_empty() => None,
+            None => Some(Rc::clone(&bound[draw(bound.len())])),
         }
     }
 
-    fn is_any_at(&self, at: SocketAddr, transport: Transport) -> bool {
+    fn has_listener_at(&self, at: SocketAddr, transport: Transport) -> bool {
         let listeners = self.0.borrow();
         listeners
             .get(&(at, transport))
-            .is_some_and(|here| !here.is_empty())
+            .is_some_and(|bound| !bound.is_empty())
     }
 
     /// Removes all listeners of a process that has ended.
@@ -101,7 +101,7 @@ pub struct Listener {
 /// If called outside of a simulation.
 #[must_use]
 pub fn listen(port: u16, transport: Transport, name: Option<Arc<str>>) -> Listener {
-    let site_id = site::place().expect("only a simulated process can listen");
+    let site_id = site::current_site_id().expect("only a simulated process can listen");
     let at = SocketAddr::new(address(site_id.process), port);
     let queue = Rc::new(Queue {
         process: site_id.process,
@@ -151,8 +151,8 @@ impl Drop for Listener {
             return;
         };
         let mut listeners = shared.network.listeners.0.borrow_mut();
-        if let Some(here) = listeners.get_mut(&(self.at, self.transport)) {
-            here.retain(|queue| !Rc::ptr_eq(queue, &self.queue));
+        if let Some(bound) = listeners.get_mut(&(self.at, self.transport)) {
+            bound.retain(|queue| !Rc::ptr_eq(queue, &self.queue));
         }
     }
 }
@@ -169,7 +169,7 @@ impl<T> Default for ReplySlot<T> {
 }
 
 impl<T> ReplySlot<T> {
-    fn give(&self, response: T) {
+    fn complete(&self, response: T) {
         let waker = {
             let mut state = self.0.borrow_mut();
             state.0.get_or_insert(response);
@@ -179,7 +179,7 @@ impl<T> ReplySlot<T> {
     }
 
     /// Waits for the reply, or returns `None` after `time`.
-    async fn wait_within(&self, time: Duration) -> Option<T> {
+    async fn wait_timeout(&self, time: Duration) -> Option<T> {
         let reply = poll_fn(|cx| {
             let mut state = self.0.borrow_mut();
             if state.0.is_some() {
@@ -188,11 +188,11 @@ impl<T> ReplySlot<T> {
             state.1 = Some(cx.waker().clone());
             Poll::Pending
         });
-        let silence = async {
+        let timeout = async {
             sleep(time).await;
             None
         };
-        or(reply, silence).await
+        or(reply, timeout).await
     }
 }
 
@@ -205,19 +205,19 @@ impl<T> ReplySlot<T> {
 /// # Panics
 /// If called outside of a simulation.
 pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
-    let site_id = site::place().expect("only a simulated process can connect");
+    let site_id = site::current_site_id().expect("only a simulated process can connect");
     let to = process_at(call.to.ip()).ok_or(ConnectError::Unreachable)?;
-    let way = OneWayRoute {
+    let route = OneWayRoute {
         from: site_id.process,
         to,
     };
     let port = FIRST_OWN_PORT + u16::try_from(shared().number() % 16_384).unwrap_or(0);
-    let own = SocketAddr::new(address(site_id.process), port);
+    let local_address = SocketAddr::new(address(site_id.process), port);
     let response = Rc::new(ReplySlot::default());
     loop {
         let request = Request {
-            way,
-            own,
+            route,
+            local_address,
             call: call.clone(),
             response: Rc::clone(&response),
         };
@@ -227,20 +227,20 @@ pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
         shared.network.transmit(
             &shared,
             Packet {
-                way,
+                route,
                 transport,
                 arrival,
             },
         );
-        if let Some(reply) = response.wait_within(REPEATED_AFTER).await {
+        if let Some(reply) = response.wait_timeout(RETRY_INTERVAL).await {
             return reply;
         }
     }
 }
 
 struct Request {
-    way: OneWayRoute,
-    own: SocketAddr,
+    route: OneWayRoute,
+    local_address: SocketAddr,
     call: Call,
     response: Rc<ReplySlot<Result<Connection, ConnectError>>>,
 }
@@ -248,8 +248,8 @@ struct Request {
 impl Request {
     fn arrive(self, shared: &Shared) {
         let Self {
-            way,
-            own,
+            route,
+            local_address,
             call,
             response,
         } = self;
@@ -259,11 +259,11 @@ impl Request {
         }
         let transport = call.transport;
         let reply = |arrival: Box<dyn FnOnce(&Shared)>| {
-            let way = way.back();
+            let route = route.back();
             shared.network.transmit(
                 shared,
                 Packet {
-                    way,
+                    route,
                     transport,
                     arrival,
                 },
@@ -272,35 +272,37 @@ impl Request {
         let draw = |count| shared.network.random.borrow_mut().usize(..count);
         let Some(queue) = shared.network.listeners.find(&call, draw) else {
             if transport == Transport::Tcp {
-                reply(Box::new(move |_| response.give(Err(ConnectError::Refused))));
+                reply(Box::new(move |_| {
+                    response.complete(Err(ConnectError::Refused))
+                }));
             }
             return;
         };
         let caller = End {
-            process: way.from,
-            address: own,
+            process: route.from,
+            address: local_address,
             name: call.name,
         };
-        let called = End {
-            process: way.to,
+        let callee = End {
+            process: route.to,
             address: call.to,
             name: queue.name.clone(),
         };
-        let link = Link::new([caller, called], transport, call.timeout);
+        let link = Link::new([caller, callee], transport, call.timeout);
         shared
             .network
             .links
             .borrow_mut()
             .push(Arc::downgrade(&link));
-        let there = Connection::new(Arc::clone(&link), 1);
-        let here = Connection::new(link, 0);
+        let server = Connection::new(Arc::clone(&link), 1);
+        let client = Connection::new(link, 0);
         let waker = {
             let mut state = queue.state.borrow_mut();
-            state.0.push_back(there);
+            state.0.push_back(server);
             state.1.take()
         };
         waker.into_iter().for_each(Waker::wake);
-        reply(Box::new(move |_| response.give(Ok(here))));
+        reply(Box::new(move |_| response.complete(Ok(client))));
     }
 }
 
@@ -310,9 +312,9 @@ impl Request {
 /// # Panics
 /// If called outside of a simulation.
 pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration) -> Option<bool> {
-    let site_id = site::place().expect("the caller is a simulated process");
+    let site_id = site::current_site_id().expect("the caller is a simulated process");
     let to = process_at(at.ip())?;
-    let way = OneWayRoute {
+    let route = OneWayRoute {
         from: site_id.process,
         to,
     };
@@ -320,21 +322,21 @@ pub async fn is_refused(at: SocketAddr, transport: Transport, timeout: Duration)
     let reply = Rc::clone(&response);
     // The operating system replies even if the process is not running.
     let probe = move |shared: &Shared| {
-        let is_rejected = !shared.network.listeners.is_any_at(at, transport);
-        let notify = Box::new(move |_: &Shared| reply.give(is_rejected));
-        send(shared, way.back(), notify);
+        let is_rejected = !shared.network.listeners.has_listener_at(at, transport);
+        let notify = Box::new(move |_: &Shared| reply.complete(is_rejected));
+        send(shared, route.back(), notify);
     };
-    send(&shared(), way, Box::new(probe));
-    response.wait_within(timeout).await
+    send(&shared(), route, Box::new(probe));
+    response.wait_timeout(timeout).await
 }
 
 /// Sends a probe or its reply.
-fn send(shared: &Shared, way: OneWayRoute, arrival: Box<dyn FnOnce(&Shared)>) {
+fn send(shared: &Shared, route: OneWayRoute, arrival: Box<dyn FnOnce(&Shared)>) {
     let transport = Transport::Tcp;
     shared.network.transmit(
         shared,
         Packet {
-            way,
+            route,
             transport,
             arrival,
         },

@@ -28,7 +28,7 @@ use super::site::{ProcessId, Shared};
 use connection::Link;
 use listener::Listeners;
 
-pub use connection::{Connection, Lost, WeakConnection};
+pub use connection::{CloseReason, Connection, WeakConnection};
 pub use listener::{Call, ConnectError, Listener, connect, is_refused, listen};
 pub use stream::{Incoming, Outgoing, ReadEnd, WriteEnd};
 
@@ -45,7 +45,7 @@ pub enum Transport {
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkConditions {
     /// The maximum delay without packet loss.
-    pub longest_delay: Duration,
+    pub max_delay: Duration,
     /// The number of messages per thousand that are lost and retransmitted.
     pub lost: u32,
 }
@@ -53,7 +53,7 @@ pub struct NetworkConditions {
 impl Default for NetworkConditions {
     fn default() -> Self {
         Self {
-            longest_delay: Duration::from_micros(500),
+            max_delay: Duration::from_micros(500),
             lost: 0,
         }
     }
@@ -79,8 +79,8 @@ pub fn address(process: ProcessId) -> IpAddr {
 fn process_at(address: IpAddr) -> Option<ProcessId> {
     match address {
         IpAddr::V4(address) => {
-            let [ten, high, middle, low] = address.octets();
-            (ten == 10).then(|| ProcessId(u32::from_be_bytes([0, high, middle, low])))
+            let [prefix, high, middle, low] = address.octets();
+            (prefix == 10).then(|| ProcessId(u32::from_be_bytes([0, high, middle, low])))
         }
         IpAddr::V6(_) => None,
     }
@@ -106,32 +106,32 @@ impl OneWayRoute {
 type Arrival = Box<dyn FnOnce(&Shared)>;
 
 struct Packet {
-    way: OneWayRoute,
+    route: OneWayRoute,
     transport: Transport,
     arrival: Arrival,
 }
 
 /// A scheduled network event.
 enum NetworkEvent {
-    Arrives(Packet),
+    Packet(Packet),
     /// An event that fires regardless of cuts.
-    Comes(Arrival),
+    Timer(Arrival),
 }
 
 /// The cuts of a route: complete ones, and those caused by a paused process whose operating system
 /// keeps running.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cuts {
-    whole: u32,
-    of_processes: u32,
+    explicit: u32,
+    from_pauses: u32,
     /// Identifies the current cut, so that a timeout can detect whether the route was restored in
     /// between.
     since: u64,
 }
 
 impl Cuts {
-    fn stops(self, transport: Transport) -> bool {
-        self.whole > 0 || self.of_processes > 0 && transport == Transport::Quic
+    fn blocks(self, transport: Transport) -> bool {
+        self.explicit > 0 || self.from_pauses > 0 && transport == Transport::Quic
     }
 }
 
@@ -142,7 +142,7 @@ pub(super) struct Network {
     due: RefCell<BTreeMap<(Moment, u64), NetworkEvent>>,
     cuts: RefCell<BTreeMap<OneWayRoute, Cuts>>,
     /// Messages that wait on a cut route.
-    held: RefCell<BTreeMap<OneWayRoute, Vec<Packet>>>,
+    blocked: RefCell<BTreeMap<OneWayRoute, Vec<Packet>>>,
     links: RefCell<Vec<Weak<Link>>>,
     listeners: Listeners,
 }
@@ -154,7 +154,7 @@ impl Network {
             conditions: Cell::default(),
             due: RefCell::default(),
             cuts: RefCell::default(),
-            held: RefCell::default(),
+            blocked: RefCell::default(),
             links: RefCell::default(),
             listeners: Listeners::default(),
         }
@@ -172,60 +172,56 @@ impl Network {
     pub(super) fn run_due(&self, shared: &Shared) {
         while self.next().is_some_and(|next| next <= shared.now()) {
             let first = self.due.borrow_mut().pop_first();
-            match first.map(|(_, happening)| happening) {
-                Some(NetworkEvent::Comes(arrival)) => arrival(shared),
-                Some(NetworkEvent::Arrives(packet)) => self.arrive(shared, packet),
+            match first.map(|(_, event)| event) {
+                Some(NetworkEvent::Timer(arrival)) => arrival(shared),
+                Some(NetworkEvent::Packet(packet)) => self.arrive(shared, packet),
                 None => {}
             }
         }
     }
 
     fn arrive(&self, shared: &Shared, packet: Packet) {
-        let cuts = self.cuts.borrow().get(&packet.way).copied();
-        if cuts.unwrap_or_default().stops(packet.transport) {
-            let mut held = self.held.borrow_mut();
-            return held.entry(packet.way).or_default().push(packet);
+        let cuts = self.cuts.borrow().get(&packet.route).copied();
+        if cuts.unwrap_or_default().blocks(packet.transport) {
+            let mut blocked = self.blocked.borrow_mut();
+            return blocked.entry(packet.route).or_default().push(packet);
         }
         (packet.arrival)(shared);
     }
 
     fn delay(&self) -> Duration {
         let (mut random, conditions) = (self.random.borrow_mut(), self.conditions.get());
-        let mut delay = conditions.longest_delay.mul_f64(random.f64());
-        let mut again = RETRANSMISSION_DELAY;
+        let mut delay = conditions.max_delay.mul_f64(random.f64());
+        let mut backoff = RETRANSMISSION_DELAY;
         for _ in 0..MAX_LOSSES {
             if random.u32(..1000) >= conditions.lost {
                 break;
             }
-            delay += again;
-            again *= 2;
+            delay += backoff;
+            backoff *= 2;
         }
         delay
     }
 
     fn transmit(&self, shared: &Shared, packet: Packet) {
         let at = shared.now().after(self.delay());
-        let happening = NetworkEvent::Arrives(packet);
-        self.due
-            .borrow_mut()
-            .insert((at, shared.number()), happening);
+        let event = NetworkEvent::Packet(packet);
+        self.due.borrow_mut().insert((at, shared.number()), event);
     }
 
     fn after(&self, shared: &Shared, time: Duration, arrival: Arrival) {
         let at = shared.now().after(time);
-        let happening = NetworkEvent::Comes(arrival);
-        self.due
-            .borrow_mut()
-            .insert((at, shared.number()), happening);
+        let event = NetworkEvent::Timer(arrival);
+        self.due.borrow_mut().insert((at, shared.number()), event);
     }
 
     pub(super) fn cut(&self, shared: &Shared, from: ProcessId, to: ProcessId) {
-        self.change(shared, OneWayRoute { from, to }, |cuts| cuts.whole += 1);
+        self.change(shared, OneWayRoute { from, to }, |cuts| cuts.explicit += 1);
     }
 
     pub(super) fn heal_cut(&self, shared: &Shared, from: ProcessId, to: ProcessId) {
-        let less = |cuts: &mut Cuts| cuts.whole = cuts.whole.saturating_sub(1);
-        self.change(shared, OneWayRoute { from, to }, less);
+        let decrement = |cuts: &mut Cuts| cuts.explicit = cuts.explicit.saturating_sub(1);
+        self.change(shared, OneWayRoute { from, to }, decrement);
     }
 
     /// Applies or removes the cuts of a paused process.
@@ -237,14 +233,14 @@ impl Network {
         is_paused: bool,
     ) {
         for other in others.iter().filter(|other| **other != process) {
-            let way = OneWayRoute {
+            let route = OneWayRoute {
                 from: process,
                 to: *other,
             };
-            for way in [way, way.back()] {
-                self.change(shared, way, |cuts| match is_paused {
-                    true => cuts.of_processes += 1,
-                    false => cuts.of_processes = cuts.of_processes.saturating_sub(1),
+            for route in [route, route.back()] {
+                self.change(shared, route, |cuts| match is_paused {
+                    true => cuts.from_pauses += 1,
+                    false => cuts.from_pauses = cuts.from_pauses.saturating_sub(1),
                 });
             }
         }
@@ -252,39 +248,39 @@ impl Network {
 
     /// Changes a route's cuts, resends its waiting messages, and starts idle timeouts if it is
     /// newly cut.
-    fn change(&self, shared: &Shared, way: OneWayRoute, change: impl FnOnce(&mut Cuts)) {
+    fn change(&self, shared: &Shared, route: OneWayRoute, change: impl FnOnce(&mut Cuts)) {
         let (before, now) = {
-            let mut all = self.cuts.borrow_mut();
-            let cuts = all.entry(way).or_default();
+            let mut all_cuts = self.cuts.borrow_mut();
+            let cuts = all_cuts.entry(route).or_default();
             let before = *cuts;
             change(cuts);
-            if !before.stops(Transport::Quic) {
+            if !before.blocks(Transport::Quic) {
                 cuts.since = shared.number();
             }
             (before, *cuts)
         };
-        let waiting = self.held.borrow_mut().remove(&way).unwrap_or_default();
+        let waiting = self.blocked.borrow_mut().remove(&route).unwrap_or_default();
         waiting
             .into_iter()
             .for_each(|packet| self.transmit(shared, packet));
-        if now.stops(Transport::Quic) && !before.stops(Transport::Quic) {
-            for link in self.links_of(way.to) {
-                link.handle_cut(shared, way, now.since);
+        if now.blocks(Transport::Quic) && !before.blocks(Transport::Quic) {
+            for link in self.links_of(route.to) {
+                link.handle_cut(shared, route, now.since);
             }
         }
     }
 
-    fn is_cut_since(&self, way: OneWayRoute, since: u64) -> bool {
-        let cuts = self.cuts.borrow().get(&way).copied().unwrap_or_default();
-        cuts.stops(Transport::Quic) && cuts.since == since
+    fn is_cut_since(&self, route: OneWayRoute, since: u64) -> bool {
+        let cuts = self.cuts.borrow().get(&route).copied().unwrap_or_default();
+        cuts.blocks(Transport::Quic) && cuts.since == since
     }
 
     /// Removes all explicit cuts and restores the default conditions.
     pub(super) fn heal(&self, shared: &Shared) {
         self.conditions.set(NetworkConditions::default());
         let cut: Vec<OneWayRoute> = self.cuts.borrow().keys().copied().collect();
-        for way in cut {
-            self.change(shared, way, |cuts| cuts.whole = 0);
+        for route in cut {
+            self.change(shared, route, |cuts| cuts.explicit = 0);
         }
     }
 
@@ -292,14 +288,14 @@ impl Network {
         let mut links = self.links.borrow_mut();
         links.retain(|link| link.strong_count() > 0);
         let alive = links.iter().filter_map(Weak::upgrade);
-        alive.filter(|link| link.is_of(process)).collect()
+        alive.filter(|link| link.involves(process)).collect()
     }
 
     /// Handles the end of a process or its machine. Nothing that its tasks still send is delivered.
     pub(super) fn end(&self, shared: &Shared, process: ProcessId, has_power: bool) {
         self.listeners.end(process);
         for link in self.links_of(process) {
-            link.process_ends(shared, process, has_power);
+            link.handle_process_exit(shared, process, has_power);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
-use super::connection::{Connection, Lost};
+use super::connection::{CloseReason, Connection};
 use crate::simulated::counts::{Cost, count, count_many, uncounted};
 
 /// Maximum bytes sent but not yet read.
@@ -23,7 +23,7 @@ pub enum WriteEnd {
     /// The peer stopped the stream with this code.
     Stopped(u64),
     /// The connection is lost.
-    Lost(Lost),
+    Lost(CloseReason),
     /// This end finished or reset the stream.
     Closed,
 }
@@ -34,7 +34,7 @@ pub enum ReadEnd {
     /// The peer reset the stream with this code.
     Reset(u64),
     /// The connection is lost.
-    Lost(Lost),
+    Lost(CloseReason),
 }
 
 /// A message of a stream.
@@ -87,9 +87,9 @@ impl Pipe {
     /// Wakes all senders and receivers.
     pub(super) fn wake_all(&self) {
         self.change(|state| {
-            let mut all = std::mem::take(&mut state.senders);
-            all.append(&mut state.receivers);
-            all
+            let mut wakers = std::mem::take(&mut state.senders);
+            wakers.append(&mut state.receivers);
+            wakers
         });
     }
 
@@ -101,17 +101,17 @@ impl Pipe {
 
     /// Stores a part and returns whether the stream is now complete.
     fn arrive(&self, number: u64, part: Part) -> bool {
-        let mut is_whole = false;
+        let mut is_complete = false;
         self.change(|state| {
             if let Part::End = part {
                 state.end = Some(number);
             }
             state.arrived.insert(number, part);
             state.count += 1;
-            is_whole = state.end.is_some_and(|end| state.count > end);
+            is_complete = state.end.is_some_and(|end| state.count > end);
             std::mem::take(&mut state.receivers)
         });
-        is_whole
+        is_complete
     }
 
     fn notify_sender(&self, update: impl FnOnce(&mut State)) {
@@ -127,23 +127,23 @@ pub struct Outgoing {
     pipe: Arc<Pipe>,
     connection: Connection,
     /// Whether the stream has been announced to the peer.
-    is_known: AtomicBool,
+    is_announced: AtomicBool,
     /// The opposite direction, which the announcement includes.
-    back: Arc<Pipe>,
+    reverse: Arc<Pipe>,
 }
 
 impl Outgoing {
     pub(super) fn new(
         connection: Connection,
         pipe: Arc<Pipe>,
-        back: Arc<Pipe>,
+        reverse: Arc<Pipe>,
         is_known: bool,
     ) -> Self {
         Self {
             pipe,
             connection,
-            is_known: AtomicBool::new(is_known),
-            back,
+            is_announced: AtomicBool::new(is_known),
+            reverse,
         }
     }
 
@@ -176,8 +176,8 @@ impl Outgoing {
         {
             let mut state = self.pipe.state();
             self.check(&state)?;
-            let room = WINDOW - state.unread;
-            for part in bytes[..room.min(bytes.len())].chunks(PART_LEN) {
+            let available = WINDOW - state.unread;
+            for part in bytes[..available.min(bytes.len())].chunks(PART_LEN) {
                 parts.push((state.sent, Bytes::copy_from_slice(part)));
                 state.sent += 1;
                 written += part.len();
@@ -219,14 +219,14 @@ impl Outgoing {
     }
 
     fn send(&self, number: u64, part: Part) {
-        if !self.is_known.swap(true, Relaxed) {
-            let other = (Arc::clone(&self.pipe), Arc::clone(&self.back));
+        if !self.is_announced.swap(true, Relaxed) {
+            let other = (Arc::clone(&self.pipe), Arc::clone(&self.reverse));
             self.connection.announce(other);
         }
-        let (pipe, way_back) = (Arc::clone(&self.pipe), self.connection.return_path());
+        let (pipe, return_path) = (Arc::clone(&self.pipe), self.connection.return_path());
         self.connection.transmit(move |shared| {
             if pipe.arrive(number, part) {
-                way_back.transmit(shared, move |_| {
+                return_path.transmit(shared, move |_| {
                     pipe.notify_sender(|state| state.is_received = true)
                 });
             }
@@ -271,7 +271,7 @@ impl Outgoing {
     ///
     /// # Errors
     /// The connection is lost.
-    pub fn stopped(&self) -> impl Future<Output = Result<Option<u64>, Lost>> + use<> {
+    pub fn stopped(&self) -> impl Future<Output = Result<Option<u64>, CloseReason>> + use<> {
         let (pipe, connection) = (Arc::clone(&self.pipe), self.connection.clone());
         poll_fn(move |cx| {
             let mut state = pipe.state();

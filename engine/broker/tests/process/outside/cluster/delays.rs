@@ -8,7 +8,7 @@ use millrace_model::delay_headers::DELIVER_AT;
 use millrace_model::{
     BatchBuilder, BatchSpec, Compression, ProducerEpoch, ProducerId, ProducerStamp, Sequence,
 };
-use millrace_testkit::client::{PRODUCE, metadata, only, produce_request};
+use millrace_testkit::client::{PRODUCE, metadata, produce_request, single_result};
 use millrace_testkit::delays::{TOPIC, YEAR_MS, append, builder, create, delayed, visible};
 use millrace_testkit::poll::eventually;
 use millrace_testkit::process::BrokerProcess;
@@ -28,10 +28,10 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
-        Self::with("", &[])
+        Self::start_with("", &[])
     }
 
-    fn with(properties: &str, settings: &[(&str, &str)]) -> Self {
+    fn start_with(properties: &str, settings: &[(&str, &str)]) -> Self {
         let nodes = nodes();
         let mut brokers = nodes
             .each_ref()
@@ -131,7 +131,7 @@ impl Cluster {
     fn produce(&self, batch: &Bytes) -> i64 {
         eventually("the acknowledgement", || {
             let request = produce_request(-1, TOPIC, [(0, Some(batch.clone()))]);
-            let response = only(connect(self.leader()).call(PRODUCE, request));
+            let response = single_result(connect(self.leader()).call(PRODUCE, request));
             (response.error_code == 0).then_some(response.base_offset)
         })
     }
@@ -164,9 +164,9 @@ fn a_burst_is_delivered_once_although_its_leader_dies() {
     let values: Vec<_> = (0..100_000).map(|n| n.to_string()).collect();
     let mut cluster = Cluster::start();
     let due = (std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 3000).to_string();
-    for some in values.chunks(10_000) {
+    for chunk in values.chunks(10_000) {
         let mut builder = BatchBuilder::new();
-        for value in some {
+        for value in chunk {
             append(&mut builder, value, &[(DELIVER_AT, &due)]);
         }
         let batch = cluster.batch(builder);
@@ -183,7 +183,7 @@ fn a_burst_is_delivered_once_although_its_leader_dies() {
 #[test]
 fn absent_added_and_wiped_replicas_recognize_a_resent_batch_that_was_deleted() {
     let settings = [("segment.bytes", "1048576"), ("min.insync.replicas", "1")];
-    let mut cluster = Cluster::with(SMALL_MEMORY, &settings);
+    let mut cluster = Cluster::start_with(SMALL_MEMORY, &settings);
     let [first, absent, added] = [0, 1, 2].map(|n| (cluster.leader + n) % 3);
     cluster.reassign(&[first, absent]);
     cluster.kill_follower(absent);

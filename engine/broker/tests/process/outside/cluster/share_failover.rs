@@ -11,7 +11,7 @@ use millrace_testkit::queue_worker::*;
 use super::{Node, connect, nodes, partition, start_from_properties, voters};
 
 fn worker(node: &Node) -> Worker {
-    Worker::new((Ipv4Addr::LOCALHOST, node.outside).into(), "g", "a")
+    Worker::new((Ipv4Addr::LOCALHOST, node.external_port).into(), "g", "a")
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn acknowledgements_backoff_and_dead_letters_survive_a_failover() {
 
     let mut kafka = connect(other);
     assert_eq!(progress(&mut kafka), (4, 1));
-    create_topic(&mut kafka, "dlq.t", &[other.id], &[ACCEPTS_LETTERS]);
+    create_topic(&mut kafka, "dlq.t", &[other.id], &[ACCEPTS_DEAD_LETTERS]);
     assert_eq!(letters(&mut kafka, 1)[0]["value"], "4");
     eventually("the start offset", || progress(&mut kafka) == (10, 0));
 }

@@ -1,6 +1,6 @@
 //! Tests replication between brokers whose core counts have no common divisor.
 
-use millrace_testkit::client::{batch, only, produce_request, records};
+use millrace_testkit::client::{batch, produce_request, records, single_result};
 use millrace_testkit::poll::{eventually, eventually_within};
 
 use super::{ISR_TIMEOUT, Node, connect, nodes, properties, voters};
@@ -27,7 +27,7 @@ fn produce(nodes: &[&Node], value: &str) -> Vec<i64> {
     let offset = |partition| {
         nodes.iter().find_map(|node| {
             let request = produce_request(-1, "t", [(partition, Some(batch(&[value])))]);
-            let response = only(connect(node).call(9, request));
+            let response = single_result(connect(node).call(9, request));
             (response.error_code == 0).then_some(response.base_offset)
         })
     };
@@ -53,8 +53,8 @@ fn assert_stored(nodes: &[&Node], value: &str, offsets: &[i64]) {
 fn few_connections_replicate_through_kills() {
     let nodes = nodes();
     let start = |at: usize| {
-        let more = format!("num.partitions={PARTITIONS}\nmin.insync.replicas=2\n");
-        let properties = properties(&nodes[at], &voters(&nodes), &more);
+        let extra_properties = format!("num.partitions={PARTITIONS}\nmin.insync.replicas=2\n");
+        let properties = properties(&nodes[at], &voters(&nodes), &extra_properties);
         launcher(CORES[at], nodes[at].directory.path(), &properties).spawn()
     };
     let mut brokers = [0, 1, 2].map(start);

@@ -64,9 +64,12 @@ impl Spec {
     /// Returns the subscribed topics if all members have the same subscription.
     fn common_topics(&self) -> Option<&BTreeSet<TopicId>> {
         let first = &self.members.values().next()?.topics;
-        let same =
+        let has_same_topics =
             |member: &MemberSpec| Rc::ptr_eq(&member.topics, first) || member.topics == *first;
-        self.members.values().all(same).then_some(&**first)
+        self.members
+            .values()
+            .all(has_same_topics)
+            .then_some(&**first)
     }
 
     fn partitions(&self, topic: TopicId) -> u32 {

@@ -25,8 +25,10 @@ pub(super) fn assign(spec: &Spec) -> Assignment {
         let mut target = Partitions::new();
         for topic in &*member.topics {
             let (context, start) = progress.entry(*topic).or_insert((0u32, 0u32));
-            let (partitions, of) = (spec.partitions(*topic), subscribers[topic]);
-            let end = *start + partitions / of + u32::from(*context < partitions % of);
+            let (partitions, subscriber_count) = (spec.partitions(*topic), subscribers[topic]);
+            let end = *start
+                + partitions / subscriber_count
+                + u32::from(*context < partitions % subscriber_count);
             target.extend((*start..end).map(|partition| (*topic, partition)));
             (*context, *start) = (*context + 1, end);
         }

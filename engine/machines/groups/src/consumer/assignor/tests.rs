@@ -3,7 +3,7 @@
 use super::*;
 use fastrand::Rng;
 
-const BOTH: [AssignorName; 2] = [AssignorName::Uniform, AssignorName::Range];
+const ASSIGNORS: [AssignorName; 2] = [AssignorName::Uniform, AssignorName::Range];
 
 fn topic(at: usize) -> TopicId {
     TopicId([u8::try_from(at).unwrap(); 16])
@@ -28,7 +28,7 @@ fn spec(topics: &[u32], members: &[(&str, &[usize])]) -> Spec {
 }
 
 /// Computes and stores an assignment, and checks that it is complete and stable.
-fn settle(assignor: AssignorName, spec: &mut Spec) -> Assignment {
+fn assign_and_check(assignor: AssignorName, spec: &mut Spec) -> Assignment {
     let assignment = assign(assignor, spec);
     check_complete(spec, &assignment);
     for (id, member) in &mut spec.members {
@@ -97,9 +97,9 @@ fn assignments_are_exclusive_and_sticky() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let equal = rng.bool();
-        for assignor in BOTH {
+        for assignor in ASSIGNORS {
             let mut spec = random(&mut rng, equal);
-            let first = settle(assignor, &mut spec);
+            let first = assign_and_check(assignor, &mut spec);
             // Grow topics, add or remove a member, and change another's subscription.
             for count in spec.topics.values_mut() {
                 *count += rng.u32(0..4);
@@ -120,7 +120,7 @@ fn assignments_are_exclusive_and_sticky() {
                 ..MemberSpec::default()
             };
             spec.members.insert("new".to_owned(), joins);
-            let second = settle(assignor, &mut spec);
+            let second = assign_and_check(assignor, &mut spec);
             if equal && assignor == AssignorName::Uniform {
                 assert!(spread(&first) <= 1 && spread(&second) <= 1, "seed {seed}");
             }
@@ -135,9 +135,9 @@ fn uniform_moves_only_the_partitions_of_a_departed_member() {
         let mut spec = random(&mut rng, true);
         spec.members
             .insert("stays".to_owned(), spec.members["m0"].clone());
-        let before = settle(AssignorName::Uniform, &mut spec);
+        let before = assign_and_check(AssignorName::Uniform, &mut spec);
         spec.members.remove("m0");
-        let after = settle(AssignorName::Uniform, &mut spec);
+        let after = assign_and_check(AssignorName::Uniform, &mut spec);
         for (id, target) in &after {
             assert!(
                 before[id].is_subset(target),
@@ -153,7 +153,7 @@ fn uniform_moves_only_the_partitions_of_a_new_member() {
     for seed in 0..400 {
         let mut rng = Rng::with_seed(seed);
         let mut spec = random(&mut rng, true);
-        let before = settle(AssignorName::Uniform, &mut spec);
+        let before = assign_and_check(AssignorName::Uniform, &mut spec);
         spec.members.insert(
             "new".to_owned(),
             MemberSpec {
@@ -161,7 +161,7 @@ fn uniform_moves_only_the_partitions_of_a_new_member() {
                 ..MemberSpec::default()
             },
         );
-        let after = settle(AssignorName::Uniform, &mut spec);
+        let after = assign_and_check(AssignorName::Uniform, &mut spec);
         for (id, target) in before {
             assert!(
                 after[&id].is_subset(&target),
@@ -173,17 +173,17 @@ fn uniform_moves_only_the_partitions_of_a_new_member() {
 
 #[test]
 fn uniform_evens_out_different_subscriptions() {
-    let mut some = spec(&[6, 3], &[("a", &[0]), ("b", &[0, 1]), ("c", &[1])]);
-    let assignment = settle(AssignorName::Uniform, &mut some);
+    let mut group = spec(&[6, 3], &[("a", &[0]), ("b", &[0, 1]), ("c", &[1])]);
+    let assignment = assign_and_check(AssignorName::Uniform, &mut group);
     assert_eq!(
         assignment.values().map(Partitions::len).collect::<Vec<_>>(),
         [3, 3, 3]
     );
     // A member that owns everything gives half to a new member.
-    let mut some = spec(&[6, 2], &[("a", &[0, 1])]);
-    settle(AssignorName::Uniform, &mut some);
-    some.members.extend(spec(&[], &[("b", &[0])]).members);
-    let assignment = settle(AssignorName::Uniform, &mut some);
+    let mut group = spec(&[6, 2], &[("a", &[0, 1])]);
+    assign_and_check(AssignorName::Uniform, &mut group);
+    group.members.extend(spec(&[], &[("b", &[0])]).members);
+    let assignment = assign_and_check(AssignorName::Uniform, &mut group);
     assert_eq!(
         assignment.values().map(Partitions::len).collect::<Vec<_>>(),
         [4, 4]
@@ -192,8 +192,8 @@ fn uniform_evens_out_different_subscriptions() {
 
 #[test]
 fn uniform_spreads_each_topic() {
-    let mut some = spec(&[3, 3], &[("a", &[0, 1]), ("b", &[0, 1]), ("c", &[0, 1])]);
-    for target in settle(AssignorName::Uniform, &mut some).values() {
+    let mut group = spec(&[3, 3], &[("a", &[0, 1]), ("b", &[0, 1]), ("c", &[0, 1])]);
+    for target in assign_and_check(AssignorName::Uniform, &mut group).values() {
         assert!(
             target
                 .by_topic()
@@ -204,33 +204,33 @@ fn uniform_spreads_each_topic() {
 
 #[test]
 fn range_copartitions_topics_and_puts_static_members_first() {
-    let mut some = spec(&[5, 5], &[("a", &[0, 1]), ("b", &[0, 1]), ("c", &[0, 1])]);
-    some.members.get_mut("c").unwrap().instance = Some("one".to_owned());
-    let assignment = settle(AssignorName::Range, &mut some);
-    let of = |id: &str| -> Vec<Vec<u32>> {
+    let mut group = spec(&[5, 5], &[("a", &[0, 1]), ("b", &[0, 1]), ("c", &[0, 1])]);
+    group.members.get_mut("c").unwrap().instance = Some("one".to_owned());
+    let assignment = assign_and_check(AssignorName::Range, &mut group);
+    let partitions_of = |id: &str| -> Vec<Vec<u32>> {
         let topics = assignment[id].by_topic();
         topics
             .map(|(_, partitions)| partitions.iter().copied().collect())
             .collect()
     };
-    assert_eq!(of("c"), [[0, 1], [0, 1]]);
-    assert_eq!(of("a"), [[2, 3], [2, 3]]);
-    assert_eq!(of("b"), [[4], [4]]);
+    assert_eq!(partitions_of("c"), [[0, 1], [0, 1]]);
+    assert_eq!(partitions_of("a"), [[2, 3], [2, 3]]);
+    assert_eq!(partitions_of("b"), [[4], [4]]);
     // The same instance with a new member id, and more members than partitions.
-    let restarted = some.members.remove("c").unwrap();
-    some.members.insert("z".to_owned(), restarted);
-    let again = assign(AssignorName::Range, &some);
+    let restarted = group.members.remove("c").unwrap();
+    group.members.insert("z".to_owned(), restarted);
+    let reassigned = assign(AssignorName::Range, &group);
     assert_eq!(
-        (&again["z"], &again["a"]),
+        (&reassigned["z"], &reassigned["a"]),
         (&assignment["c"], &assignment["a"])
     );
-    let mut few = spec(&[1], &[("a", &[0]), ("b", &[0])]);
-    assert!(settle(AssignorName::Range, &mut few)["b"].is_empty());
+    let mut small_group = spec(&[1], &[("a", &[0]), ("b", &[0])]);
+    assert!(assign_and_check(AssignorName::Range, &mut small_group)["b"].is_empty());
 }
 
 #[test]
 fn a_group_without_members_gets_no_assignment() {
-    for assignor in BOTH {
+    for assignor in ASSIGNORS {
         assert!(assign(assignor, &spec(&[3], &[])).is_empty());
         assert!(assign(assignor, &spec(&[3], &[("a", &[])]))["a"].is_empty());
     }

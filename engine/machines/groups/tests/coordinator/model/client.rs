@@ -37,7 +37,7 @@ enum Phase {
     Sync(BTreeMap<String, BTreeSet<Partition>>),
     Member,
     /// The member was fenced permanently or has left.
-    Over,
+    Stopped,
 }
 
 pub(crate) struct Client {
@@ -54,7 +54,7 @@ pub(crate) struct Client {
     phase: Phase,
     owned: BTreeSet<Partition>,
     /// The topics that a classic leader assigned. Only the leader watches them for changes.
-    dealt: Option<TopicsImage>,
+    assigned_topics: Option<TopicsImage>,
     /// The assignment that a consumer protocol member adopts, and when.
     target: Option<(i64, BTreeSet<Partition>)>,
     /// Whether the owned partitions have changed since the last heartbeat (consumer protocol).
@@ -84,7 +84,7 @@ impl Client {
             epoch: 0,
             phase: Phase::Join,
             owned: BTreeSet::new(),
-            dealt: None,
+            assigned_topics: None,
             target: None,
             has_changes: false,
             is_lost: false,
@@ -99,8 +99,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.phase == Phase::Over
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.phase == Phase::Stopped
     }
 
     /// Returns the partitions that the client reads. No other client may own them.
@@ -146,13 +146,16 @@ impl Client {
                 commits: Some((partition, offset)),
             });
         }
-        let is_reassigned = self.dealt.as_ref().is_some_and(|dealt| dealt != topics);
+        let is_reassigned = self
+            .assigned_topics
+            .as_ref()
+            .is_some_and(|assigned| assigned != topics);
         if self.phase == Phase::Member && is_reassigned {
             self.phase = Phase::Join;
         }
         let request = match (&self.phase, self.kind) {
-            (Phase::Over, _) => return None,
-            (_, Kind::Consumer) => self.beat(topics),
+            (Phase::Stopped, _) => return None,
+            (_, Kind::Consumer) => self.heartbeat(topics),
             (Phase::Join, _) => self.join(topics),
             (Phase::Sync(assignments), _) => {
                 let assignments = assignments.iter();
@@ -185,14 +188,14 @@ impl Client {
     /// Revokes all partitions and returns the leave request. A classic static member sends none.
     pub(crate) fn leave(&mut self) -> Option<Request> {
         self.owned.clear();
-        let was_member = std::mem::replace(&mut self.phase, Phase::Over) == Phase::Member;
+        let was_member = std::mem::replace(&mut self.phase, Phase::Stopped) == Phase::Member;
         let is_static = self.instance.is_some();
         match self.kind {
             _ if !was_member => None,
             Kind::Consumer => Some(Request::ConsumerHeartbeat(ConsumerHeartbeat {
                 member_epoch: if is_static { -2 } else { -1 },
                 owned: None,
-                ..self.plain_beat()
+                ..self.minimal_heartbeat()
             })),
             _ if is_static => None,
             Kind::Eager | Kind::Cooperative => Some(Request::Leave(LeaveGroup {
@@ -218,7 +221,7 @@ impl Client {
         match response {
             Response::MemberIdRequired { member } => self.id = member,
             Response::Done => self.confirmed_at = sent,
-            Response::Joined(joined) => self.joined(joined, sent, topics),
+            Response::Joined(joined) => self.handle_join_response(joined, sent, topics),
             Response::Synced { assignment, .. } => {
                 self.confirmed_at = sent;
                 let assigned = blobs::assigned(&assignment);
@@ -241,25 +244,25 @@ impl Client {
                 self.phase = Phase::Member;
                 if let Some(assignment) = assignment {
                     let at = now + i64::try_from(random.u64(..REVOKE_MS)).unwrap();
-                    self.target = Some((at, named(&assignment, topics)));
+                    self.target = Some((at, with_topic_names(&assignment, topics)));
                 }
             }
-            Response::Failed(failure) => self.failed(failure.code),
+            Response::Failed(failure) => self.handle_error(failure.code),
             // A successful commit confirms membership.
             Response::Committed(_) => {}
             other => panic!("{other:?} answers no question of this client"),
         }
     }
 
-    fn joined(&mut self, joined: JoinedGroup, sent: i64, topics: &TopicsImage) {
+    fn handle_join_response(&mut self, joined: JoinedGroup, sent: i64, topics: &TopicsImage) {
         self.id = joined.member;
         self.epoch = joined.generation;
         if self.kind == Kind::Cooperative {
             self.confirmed_at = sent;
         }
         let is_leader = joined.leader == self.id;
-        let leads = is_leader && !joined.skip_assignment;
-        self.dealt = match leads {
+        let should_assign = is_leader && !joined.skip_assignment;
+        self.assigned_topics = match should_assign {
             true => Some(topics.clone()),
             // It does not know its predecessor's assignment, so it reassigns once it is a member.
             false => is_leader.then(TopicsImage::default),
@@ -269,13 +272,13 @@ impl Client {
             .iter()
             .map(|member| (member.member.clone(), blobs::owned_of(&member.metadata)))
             .collect();
-        self.phase = Phase::Sync(match leads {
+        self.phase = Phase::Sync(match should_assign {
             true => assign(&members, topics),
             false => BTreeMap::new(),
         });
     }
 
-    fn failed(&mut self, code: ErrorCode) {
+    fn handle_error(&mut self, code: ErrorCode) {
         self.is_lost = true;
         match code {
             ErrorCode::RebalanceInProgress => {
@@ -295,7 +298,7 @@ impl Client {
             ErrorCode::IllegalGeneration => self.reset_membership(),
             ErrorCode::FencedInstanceId => {
                 self.reset_membership();
-                self.phase = Phase::Over;
+                self.phase = Phase::Stopped;
             }
             // The commit used the previous epoch.
             ErrorCode::StaleMemberEpoch
@@ -338,7 +341,7 @@ impl Client {
         })
     }
 
-    fn beat(&mut self, topics: &TopicsImage) -> Request {
+    fn heartbeat(&mut self, topics: &TopicsImage) -> Request {
         if self.phase == Phase::Join {
             let names = topics.by_name.keys().cloned().collect();
             return Request::ConsumerHeartbeat(ConsumerHeartbeat {
@@ -346,7 +349,7 @@ impl Client {
                 rebalance_timeout_ms: REBALANCE_MS,
                 subscribed_topics: Some(names),
                 owned: Some(Vec::new()),
-                ..self.plain_beat()
+                ..self.minimal_heartbeat()
             });
         }
         let is_lost = std::mem::take(&mut self.is_lost);
@@ -357,19 +360,20 @@ impl Client {
                 let id = topics.by_name[topic].id;
                 by_topic.entry(id).or_default().push(*partition);
             }
-            let each = by_topic.into_iter();
-            each.map(|(topic, partitions)| OwnedPartitions { topic, partitions })
+            let entries = by_topic.into_iter();
+            entries
+                .map(|(topic, partitions)| OwnedPartitions { topic, partitions })
                 .collect()
         });
         Request::ConsumerHeartbeat(ConsumerHeartbeat {
             rebalance_timeout_ms: if is_lost { REBALANCE_MS } else { -1 },
             subscribed_topics: is_lost.then(|| topics.by_name.keys().cloned().collect()),
             owned,
-            ..self.plain_beat()
+            ..self.minimal_heartbeat()
         })
     }
 
-    fn plain_beat(&self) -> ConsumerHeartbeat {
+    fn minimal_heartbeat(&self) -> ConsumerHeartbeat {
         ConsumerHeartbeat {
             group: self.group.clone(),
             member: self.id.clone(),
@@ -405,7 +409,7 @@ impl Client {
     }
 
     /// Marks the request as lost, so that its contents are sent again.
-    pub(crate) fn unanswered(&mut self) {
+    pub(crate) fn mark_request_lost(&mut self) {
         self.pending = None;
         self.is_lost = true;
     }
@@ -421,11 +425,11 @@ fn assign(
         .keys()
         .map(|id| (id.clone(), BTreeSet::new()))
         .collect();
-    let all = topics
+    let partitions = topics
         .by_name
         .iter()
         .flat_map(|(name, topic)| (0..topic.partitions).map(move |at| (name.clone(), at)));
-    for (partition, id) in all.zip(members.keys().cycle()) {
+    for (partition, id) in partitions.zip(members.keys().cycle()) {
         let mut owners = members
             .iter()
             .filter(|(_, owned)| owned.contains(&partition));
@@ -436,11 +440,11 @@ fn assign(
     assignments
 }
 
-fn named(owned: &[OwnedPartitions], topics: &TopicsImage) -> BTreeSet<Partition> {
-    let named = owned.iter().flat_map(|owned| {
+fn with_topic_names(owned: &[OwnedPartitions], topics: &TopicsImage) -> BTreeSet<Partition> {
+    let with_names = owned.iter().flat_map(|owned| {
         let name = topics.by_id[&owned.topic].clone();
-        let each = owned.partitions.iter();
-        each.map(move |partition| (name.clone(), *partition))
+        let partitions = owned.partitions.iter();
+        partitions.map(move |partition| (name.clone(), *partition))
     });
-    named.collect()
+    with_names.collect()
 }

@@ -40,7 +40,7 @@ impl Ledger {
         self.next_offset
     }
 
-    pub(crate) fn sent(
+    pub(crate) fn record_sent(
         &mut self,
         group: &str,
         partition: &Partition,
@@ -58,8 +58,8 @@ impl Ledger {
     }
 
     pub(crate) fn handle_response(&mut self, ticket: Ticket, response: &Response) {
-        let all = self.commits.values_mut().flatten();
-        let Some(commit) = all.into_iter().find(|commit| commit.ticket == ticket) else {
+        let commits = self.commits.values_mut().flatten();
+        let Some(commit) = commits.into_iter().find(|commit| commit.ticket == ticket) else {
             return;
         };
         commit.outcome = match response {
@@ -77,9 +77,9 @@ impl Ledger {
     }
 
     /// Records the end of the transaction in which this request staged an offset.
-    pub(crate) fn ended(&mut self, staged: Ticket, result: TransactionResult) {
-        let all = self.commits.values_mut().flatten();
-        let commit = all.into_iter().find(|commit| commit.ticket == staged);
+    pub(crate) fn end_transaction(&mut self, staged: Ticket, result: TransactionResult) {
+        let commits = self.commits.values_mut().flatten();
+        let commit = commits.into_iter().find(|commit| commit.ticket == staged);
         let Some(commit) = commit.filter(|commit| commit.outcome == CommitOutcome::Unknown) else {
             return;
         };

@@ -58,14 +58,16 @@ fn no_record_is_duplicated_skipped_or_lost() {
     let mut downgrades = 0;
     for seed in &seeds {
         let world = run(*seed, ROUNDS);
-        let seen = &world.0.seen;
-        println!("{seen:?}");
+        let event_counts = &world.0.event_counts;
+        println!("{event_counts:?}");
         assert!(
-            seen.restarts >= ROUNDS && seen.acknowledged > 100 && seen.transactions > 20,
-            "{seen:?}"
+            event_counts.restarts >= ROUNDS
+                && event_counts.acknowledged > 100
+                && event_counts.transactions > 20,
+            "{event_counts:?}"
         );
-        upgrades += seen.upgrades;
-        downgrades += seen.downgrades;
+        upgrades += event_counts.upgrades;
+        downgrades += event_counts.downgrades;
     }
     if seeds.len() > 1 {
         assert!(upgrades > 0 && downgrades > 0, "no group has migrated");

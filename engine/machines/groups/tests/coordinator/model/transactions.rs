@@ -111,7 +111,7 @@ impl Transactions {
     }
 
     /// Returns whether a transaction is overdue.
-    pub(crate) fn is_late(&self, now: i64) -> bool {
+    pub(crate) fn is_overdue(&self, now: i64) -> bool {
         self.open.values().any(|open| open.due + 1_000 < now)
     }
 }

@@ -43,18 +43,18 @@ pub(crate) struct World {
     /// Pending requests, each with its client (if it is still waiting) and start time.
     open: BTreeMap<Ticket, (Option<String>, i64)>,
     clients: Vec<Client>,
-    clients_made: usize,
+    clients_created: usize,
     ledger: Ledger,
     transactions: Transactions,
     pub(crate) trace: Vec<String>,
-    pub(crate) seen: EventCounts,
+    pub(crate) event_counts: EventCounts,
 }
 
 /// Event counts, which let a test check its coverage.
 #[derive(Debug, Default)]
 pub(crate) struct EventCounts {
     pub(crate) restarts: usize,
-    pub(crate) calms: usize,
+    pub(crate) quiet_periods: usize,
     pub(crate) upgrades: usize,
     pub(crate) downgrades: usize,
     pub(crate) acknowledged: usize,
@@ -80,11 +80,11 @@ impl World {
             next_ticket: 0,
             open: BTreeMap::new(),
             clients: Vec::new(),
-            clients_made: 0,
+            clients_created: 0,
             ledger: Ledger::default(),
             transactions: Transactions::default(),
             trace: Vec::new(),
-            seen: EventCounts::default(),
+            event_counts: EventCounts::default(),
         };
         world.load();
         world
@@ -97,7 +97,7 @@ impl World {
             40..55 => self.crash_client(),
             55..75 => self.stop_client(),
             75..95 => self.pause_client(),
-            95..100 => self.grow_topic(),
+            95..100 => self.expand_topic(),
             100..103 => self.jump(),
             103..108 => self.crash(),
             108..111 => self.fail_write(),
@@ -113,21 +113,24 @@ impl World {
         self.clients
             .iter_mut()
             .for_each(|client| client.next_at = self.now);
-        self.clients.retain(|client| !client.is_over());
+        self.clients.retain(|client| !client.is_stopped());
         let end = self.now + CONVERGENCE_MS;
         while self.now < end {
             self.pass(20..400);
         }
-        let late = |(_, since): &(Option<String>, i64)| self.now - since > MAX_WAIT_MS;
-        assert!(!self.open.values().any(late), "{:?}", self.open);
-        assert!(!self.transactions.is_late(self.now), "a transaction ends");
+        let is_overdue = |(_, since): &(Option<String>, i64)| self.now - since > MAX_WAIT_MS;
+        assert!(!self.open.values().any(is_overdue), "{:?}", self.open);
+        assert!(
+            !self.transactions.is_overdue(self.now),
+            "a transaction ends"
+        );
         for (group, _) in GROUPS {
-            self.check_all_is_read(group);
+            self.check_all_partitions_owned(group);
         }
         self.crash();
         self.check_commits();
-        self.seen.calms += 1;
-        self.seen.acknowledged = self.ledger.acknowledged;
+        self.event_counts.quiet_periods += 1;
+        self.event_counts.acknowledged = self.ledger.acknowledged;
     }
 
     fn pass(&mut self, millis: std::ops::Range<i64>) {
@@ -152,7 +155,7 @@ impl World {
         let mut order: Vec<usize> = (0..self.clients.len()).collect();
         self.random.shuffle(&mut order);
         for at in order {
-            self.let_act(at);
+            self.step_client(at);
         }
         self.check_claims();
         if self.random.u8(..32) == 0 {
@@ -160,7 +163,7 @@ impl World {
         }
     }
 
-    fn let_act(&mut self, at: usize) {
+    fn step_client(&mut self, at: usize) {
         let now = self.now;
         let client = &mut self.clients[at];
         if client.next_at > now {
@@ -170,7 +173,7 @@ impl World {
         if let Some((ticket, since)) = client.pending {
             // The request timed out, or its connection broke.
             if now - since > MAX_WAIT_MS || self.random.u32(..2_000) == 0 {
-                client.unanswered();
+                client.mark_request_lost();
                 self.withdraw(ticket);
             } else if self.random.u8(..8) == 0 {
                 // The client needs its connection for another request.
@@ -194,7 +197,7 @@ impl World {
         let is_staged = self.random.u8(..3) == 0;
         if let Some((partition, offset)) = &outgoing.commits {
             self.ledger
-                .sent(&client.group, partition, ticket, *offset, is_staged);
+                .record_sent(&client.group, partition, ticket, *offset, is_staged);
         }
         let request = match outgoing.request {
             Request::Commit(commit) if is_staged => {
@@ -243,8 +246,8 @@ impl World {
                     if let LogBatch::Records(records) = &batch {
                         self.record_migration(records);
                     }
-                    let soonest = self.in_flight.back().map_or(self.now, |(_, due, _)| *due);
-                    let due = soonest.max(self.now + self.random.i64(0..150));
+                    let earliest = self.in_flight.back().map_or(self.now, |(_, due, _)| *due);
+                    let due = earliest.max(self.now + self.random.i64(0..150));
                     self.in_flight.push_back((write, due, batch));
                 }
                 Effect::Respond { ticket, response } => self.respond(ticket, response),
@@ -262,20 +265,22 @@ impl World {
         let random = &mut self.random;
         if let Some((staged, result)) = self.transactions.handle_response(ticket, &response, random)
         {
-            self.ledger.ended(staged, result);
-            self.seen.transactions += 1;
+            self.ledger.end_transaction(staged, result);
+            self.event_counts.transactions += 1;
         }
         let client = self
             .clients
             .iter_mut()
             .find(|client| Some(&client.name) == name.as_ref());
         if let Some(client) = client
-            && let Some((_, sent)) = client.pending.take_if(|(waits, _)| *waits == ticket)
+            && let Some((_, sent)) = client
+                .pending
+                .take_if(|(pending_ticket, _)| *pending_ticket == ticket)
         {
             // The error applies to the producer, not the member.
             let is_rejected = has_staged && matches!(response, Response::Failed(_));
             if is_rejected || self.random.u32(..200) == 0 {
-                client.unanswered();
+                client.mark_request_lost();
                 return;
             }
             let topics = Arc::clone(&self.topics);
@@ -295,15 +300,15 @@ impl World {
         }
         let (group, kinds) = GROUPS[self.random.usize(..GROUPS.len())];
         let kind = kinds[self.random.usize(..kinds.len())];
-        self.clients_made += 1;
+        self.clients_created += 1;
         // Two running members with the same instance id fence each other.
         let instance = (self.random.u8(..3) == 0).then(|| format!("static{}", self.random.u8(..3)));
-        let name = format!("c{}", self.clients_made);
+        let name = format!("c{}", self.clients_created);
         self.clients.push(Client::new(name, group, kind, instance));
     }
 
     fn crash_client(&mut self) {
-        if let Some(at) = self.any_client() {
+        if let Some(at) = self.random_client() {
             let client = self.clients.swap_remove(at);
             if let Some((ticket, _)) = client.pending {
                 self.withdraw(ticket);
@@ -312,7 +317,7 @@ impl World {
     }
 
     fn stop_client(&mut self) {
-        let Some(at) = self.any_client() else {
+        let Some(at) = self.random_client() else {
             return;
         };
         if self.clients[at].pending.is_some() {
@@ -326,17 +331,17 @@ impl World {
     }
 
     fn pause_client(&mut self) {
-        if let Some(at) = self.any_client() {
+        if let Some(at) = self.random_client() {
             self.clients[at].next_at = self.now + self.random.i64(1_000..40_000);
         }
     }
 
-    fn any_client(&mut self) -> Option<usize> {
+    fn random_client(&mut self) -> Option<usize> {
         let count = self.clients.len();
         (count > 0).then(|| self.random.usize(..count))
     }
 
-    fn grow_topic(&mut self) {
+    fn expand_topic(&mut self) {
         let partitions = |name: &str| self.topics.by_name[name].partitions;
         let (a, b) = (partitions("a"), partitions("b"));
         if a + b < 20 {
@@ -352,18 +357,20 @@ impl World {
 
     /// Kills the coordinator. Writes in flight may or may not reach the log.
     fn crash(&mut self) {
-        let survive = self.random.usize(..=self.in_flight.len());
-        let written = self.in_flight.drain(..).take(survive);
+        let surviving_writes = self.random.usize(..=self.in_flight.len());
+        let written = self.in_flight.drain(..).take(surviving_writes);
         self.log.extend(written.map(|(_, _, batch)| batch));
         for (ticket, (name, _)) in std::mem::take(&mut self.open) {
             let client = self
                 .clients
                 .iter_mut()
                 .find(|client| Some(&client.name) == name.as_ref());
-            if let Some(client) =
-                client.filter(|client| client.pending.is_some_and(|(waits, _)| waits == ticket))
-            {
-                client.unanswered();
+            if let Some(client) = client.filter(|client| {
+                client
+                    .pending
+                    .is_some_and(|(pending_ticket, _)| pending_ticket == ticket)
+            }) {
+                client.mark_request_lost();
             }
         }
         self.restart();
@@ -394,7 +401,7 @@ impl World {
     }
 
     fn restart(&mut self) {
-        self.seen.restarts += 1;
+        self.event_counts.restarts += 1;
         self.wake_at = None;
         self.transactions.retry_pending();
         let seed = self.random.u64(..);
@@ -413,7 +420,11 @@ impl World {
     /// Checks that no two clients claim the same partition.
     fn check_claims(&self) {
         let mut readers: BTreeMap<(&str, &Partition), &Client> = BTreeMap::new();
-        for client in self.clients.iter().filter(|client| self.is_itself(client)) {
+        for client in self
+            .clients
+            .iter()
+            .filter(|client| self.is_checkable(client))
+        {
             for partition in client.claims(self.now) {
                 if let Some(before) = readers.insert((&client.group, partition), client) {
                     panic!(
@@ -432,13 +443,13 @@ impl World {
 
     /// Returns whether the client's claims can be checked. Two processes with the same instance id
     /// may each keep reading until they learn that they were replaced.
-    fn is_itself(&self, client: &Client) -> bool {
+    fn is_checkable(&self, client: &Client) -> bool {
         let is_double =
             |other: &&Client| other.group == client.group && other.instance == client.instance;
         client.instance.is_none() || self.clients.iter().filter(is_double).count() == 1
     }
 
-    fn check_all_is_read(&mut self, group: &str) {
+    fn check_all_partitions_owned(&mut self, group: &str) {
         let described = self.describe(group);
         let of_group = || self.clients.iter().filter(|client| client.group == group);
         if of_group().next().is_none() {
@@ -446,13 +457,13 @@ impl World {
         }
         let read: BTreeSet<&Partition> = of_group().flat_map(|c| c.claims(self.now)).collect();
         let by_name = self.topics.by_name.iter();
-        let all: usize = by_name.map(|(_, topic)| topic.partitions as usize).sum();
+        let total: usize = by_name.map(|(_, topic)| topic.partitions as usize).sum();
         let members: Vec<_> = of_group()
             .map(|client| (&client.name, client.kind, client.claims(self.now).count()))
             .collect();
         assert_eq!(
             read.len(),
-            all,
+            total,
             "{group} at {}: {members:?}, {described:?}",
             self.now
         );
@@ -465,7 +476,7 @@ impl World {
         self.next_ticket += 1;
         let request = Request::Describe {
             group: group.to_owned(),
-            only: None,
+            required_type: None,
         };
         let client = millrace_groups::Client::default();
         self.coordinator.handle(
@@ -504,22 +515,22 @@ impl World {
                 },
                 &mut effects,
             );
-            let found = effects.iter().find_map(|effect| match effect {
+            let fetched = effects.iter().find_map(|effect| match effect {
                 Effect::Respond {
-                    ticket: responded,
+                    ticket: response_ticket,
                     response: Response::Offsets(offsets),
-                } if *responded == ticket => Some(offsets.clone()),
+                } if *response_ticket == ticket => Some(offsets.clone()),
                 _ => None,
             });
-            match found {
-                Some(found) => self.ledger.check(group, &found),
+            match fetched {
+                Some(fetched) => self.ledger.check(group, &fetched),
                 // A write from startup is in flight.
                 None => {
                     self.open.insert(ticket, (None, self.now));
                 }
             }
             effects.retain(|effect| {
-                !matches!(effect, Effect::Respond { ticket: responded, .. } if *responded == ticket)
+                !matches!(effect, Effect::Respond { ticket: response_ticket, .. } if *response_ticket == ticket)
             });
             self.apply_effects(effects);
         }
@@ -527,18 +538,18 @@ impl World {
 
     fn check_replay(&self) {
         let in_flight = self.in_flight.iter().map(|(_, _, batch)| batch);
-        let again = replayed(&self.settings, 0, self.log.iter().chain(in_flight));
+        let recovered = replayed(&self.settings, 0, self.log.iter().chain(in_flight));
         assert!(
-            again.snapshot() == self.coordinator.snapshot(),
+            recovered.snapshot() == self.coordinator.snapshot(),
             "a replay differs"
         );
     }
 
     fn record_migration(&mut self, records: &[Record]) {
         let kind = |record: &Record| (record.key[1], record.value.is_some());
-        let has = |wanted| records.iter().any(|record| kind(record) == wanted);
-        self.seen.upgrades += usize::from(has((2, false)) && has((5, true)));
-        self.seen.downgrades += usize::from(has((2, true)) && has((5, false)));
+        let has_kind = |expected| records.iter().any(|record| kind(record) == expected);
+        self.event_counts.upgrades += usize::from(has_kind((2, false)) && has_kind((5, true)));
+        self.event_counts.downgrades += usize::from(has_kind((2, true)) && has_kind((5, false)));
     }
 }
 

@@ -11,7 +11,7 @@
 //! - `commit member=M gen=N retention=MS a-0=5 a-1=7@3:text`
 //! - `fetch a-0 a-1 stable`. Without `stable`, open transactions are ignored.
 //! - `delete-offsets a-0`, `delete`, `describe [classic|consumer]`, `list`
-//! - `beat member=M epoch=N topics=a+b regex=R assignor=A owned=a-0+a-1 rebalance=MS rack=R`
+//! - `heartbeat member=M epoch=N topics=a+b regex=R assignor=A owned=a-0+a-1 rebalance=MS rack=R`
 //! - `stage producer=7/0 ...` commits offsets in a transaction. `end TICKET 7/0 commit` or `abort`
 //!   ends the transaction and takes no group.
 
@@ -62,14 +62,14 @@ pub(crate) fn request(verb: &str, words: &[&str], topics: &TopicsImage) -> (Clie
         "delete" => Request::Delete { group },
         "describe" => Request::Describe {
             group,
-            only: rest.first().map(|word| match *word {
+            required_type: rest.first().map(|word| match *word {
                 "classic" => GroupType::Classic,
                 "consumer" => GroupType::Consumer,
                 other => panic!("{other} is no type"),
             }),
         },
         "list" => Request::List,
-        "beat" => Request::ConsumerHeartbeat(beat(group, rest, topics)),
+        "beat" => Request::ConsumerHeartbeat(heartbeat(group, rest, topics)),
         other => panic!("{other} is no verb"),
     };
     (client, request)
@@ -111,7 +111,7 @@ pub(crate) fn set(settings: &mut GroupSettings, change: &str) {
 fn join(group: String, words: &[&str]) -> JoinGroup {
     let protocol_type = value(words, "type").unwrap_or("consumer").to_owned();
     let protocols = value(words, "protocols").unwrap_or("range:a");
-    let protocols = protocols.split(';').filter(|each| !each.is_empty());
+    let protocols = protocols.split(';').filter(|entry| !entry.is_empty());
     JoinGroup {
         group,
         member: text(words, "member"),
@@ -137,7 +137,7 @@ fn join(group: String, words: &[&str]) -> JoinGroup {
 
 fn sync(group: String, words: &[&str]) -> SyncGroup {
     let assignments = value(words, "assign").unwrap_or_default();
-    let assignments = assignments.split(';').filter(|each| !each.is_empty());
+    let assignments = assignments.split(';').filter(|entry| !entry.is_empty());
     SyncGroup {
         group,
         generation: number(words, "gen", 1),
@@ -148,8 +148,8 @@ fn sync(group: String, words: &[&str]) -> SyncGroup {
         assignments: match value(words, "assign-topics") {
             Some(spec) => vec![assignment(spec)],
             None => assignments
-                .map(|each| {
-                    let (member, text) = each.split_once(':').unwrap();
+                .map(|entry| {
+                    let (member, text) = entry.split_once(':').unwrap();
                     (member.to_owned(), Bytes::copy_from_slice(text.as_bytes()))
                 })
                 .collect(),
@@ -236,21 +236,22 @@ fn producer(word: &str) -> (ProducerId, ProducerEpoch) {
 
 fn fetch(group: String, words: &[&str]) -> FetchOffsets {
     let is_name = |word: &&&str| !word.contains('=') && **word != "stable";
-    let named: Vec<&&str> = words.iter().filter(is_name).collect();
+    let names: Vec<&&str> = words.iter().filter(is_name).collect();
     FetchOffsets {
         group,
         member: optional(words, "member"),
         member_epoch: number(words, "epoch", -1),
-        partitions: (!named.is_empty()).then(|| {
-            let each = named.iter().map(|word| partition(word));
-            each.map(|(topic, partition)| (topic, vec![partition]))
+        partitions: (!names.is_empty()).then(|| {
+            let parsed = names.iter().map(|word| partition(word));
+            parsed
+                .map(|(topic, partition)| (topic, vec![partition]))
                 .collect()
         }),
         require_stable: words.contains(&"stable"),
     }
 }
 
-fn beat(group: String, words: &[&str], topics: &TopicsImage) -> ConsumerHeartbeat {
+fn heartbeat(group: String, words: &[&str], topics: &TopicsImage) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         group,
         member: text(words, "member"),
@@ -264,8 +265,8 @@ fn beat(group: String, words: &[&str], topics: &TopicsImage) -> ConsumerHeartbea
         permissions: None,
         owned: value(words, "owned").map(|owned| {
             let mut by_topic: Vec<OwnedPartitions> = Vec::new();
-            for each in names(owned) {
-                let (topic, partition) = partition(&each);
+            for entry in names(owned) {
+                let (topic, partition) = partition(&entry);
                 let topic = topics.by_name[&topic].id;
                 match by_topic.iter_mut().find(|owned| owned.topic == topic) {
                     Some(owned) => owned.partitions.push(partition),
@@ -330,8 +331,8 @@ fn partition(word: &str) -> (String, u32) {
 
 fn value<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
     words.iter().find_map(|word| {
-        let (found, value) = word.split_once('=')?;
-        (found == name).then_some(value)
+        let (key, value) = word.split_once('=')?;
+        (key == name).then_some(value)
     })
 }
 

@@ -16,8 +16,8 @@
 
 use bytes::Bytes;
 use millrace_groups::consumer::{
-    ClassicMemberPlain, ClassicPlain, ConsumerGroup, ConsumerProtocolAssignment,
-    ConsumerProtocolSubscription, Outcome, Partitions, RequestContext,
+    ConsumerGroup, ConsumerProtocolAssignment, ConsumerProtocolSubscription, ExportedClassicGroup,
+    ExportedClassicMember, Outcome, Partitions, RequestContext,
 };
 use millrace_groups::record::MemberState;
 use millrace_groups::{
@@ -36,7 +36,7 @@ pub(crate) struct Machine {
     topics: TopicsImage,
     settings: GroupSettings,
     now: Timestamp,
-    drawn: u8,
+    last_topic_id: u8,
 }
 
 impl Default for Machine {
@@ -50,7 +50,7 @@ impl Default for Machine {
                 ..GroupSettings::default()
             },
             now: Timestamp(0),
-            drawn: 0,
+            last_topic_id: 0,
         }
     }
 }
@@ -72,8 +72,8 @@ impl Scripted for Machine {
         let outcome = match *words {
             ["topic", name, partitions] => return self.topic(name, partitions.parse().unwrap()),
             ["no-topic", name] => return self.topic(name, 0),
-            ["set", what, value] => {
-                match what {
+            ["set", setting, value] => {
+                match setting {
                     "max" => self.settings.consumer_max_size = value.parse().unwrap(),
                     "classic-max" => self.settings.max_size = value.parse().unwrap(),
                     _ => self.settings.migration = policy(value),
@@ -86,24 +86,26 @@ impl Scripted for Machine {
             }
             ["expire"] => {
                 let records = self.group.expire(&context);
-                return self.show_records(&records);
+                return self.format_records(&records);
             }
             ["join" | "beat", ..] => {
                 let request = self.heartbeat(words);
                 let fresh = format!("given-{}", self.now.0);
                 self.group.heartbeat(&context, &client, &request, &fresh)
             }
-            ["commit", member, epoch, ref named @ ..] => {
-                let named = named.first().map(|named| self.partitions(named));
-                let named: Vec<_> = named.iter().flat_map(Partitions::iter).collect();
+            ["commit", member, epoch, ref committed @ ..] => {
+                let committed = committed
+                    .first()
+                    .map(|committed| self.partitions(committed));
+                let committed: Vec<_> = committed.iter().flat_map(Partitions::iter).collect();
                 let epoch = epoch.parse().unwrap();
-                let checked = self.group.check_commit(member, epoch, &named);
-                return vec![shown_check(checked)];
+                let checked = self.group.check_commit(member, epoch, &committed);
+                return vec![format_check(checked)];
             }
             ["fetch", member, epoch] => {
                 let member = Some(member).filter(|member| *member != "-");
                 let checked = self.group.check_fetch(member, epoch.parse().unwrap());
-                return vec![shown_check(checked)];
+                return vec![format_check(checked)];
             }
             ["classic-join", ..] => {
                 let fresh = format!("given-{}", self.now.0);
@@ -140,28 +142,31 @@ impl Scripted for Machine {
                 Ok(self.group.leave_group(&context, &request))
             }
             ["classic-group", generation, ref members @ ..] => {
-                let plain = ClassicPlain {
+                let plain = ExportedClassicGroup {
                     generation: generation.parse().unwrap(),
-                    members: members.iter().map(|member| plain(member)).collect(),
+                    members: members
+                        .iter()
+                        .map(|member| parse_classic_member(member))
+                        .collect(),
                 };
                 return match ConsumerGroup::from_classic(&context, "g", &plain) {
                     Ok((group, records)) => {
                         self.group = group;
                         self.shadow = ConsumerGroup::new("g");
-                        self.show_records(&records)
+                        self.format_records(&records)
                     }
-                    Err(failure) => vec![shown_failure(&failure)],
+                    Err(failure) => vec![format_failure(&failure)],
                 };
             }
-            ["to-classic"] => return self.go_classic(&context),
+            ["to-classic"] => return self.downgrade(&context),
             ["describe"] => return self.describe(&context),
             ["subscribed", topic] => return vec![self.group.is_subscribed_to(topic).to_string()],
             _ => panic!("unknown command {words:?}"),
         };
         match outcome {
             Ok(Outcome { response, records }) => {
-                let mut lines = vec![self.shown_response(&response)];
-                lines.extend(self.show_records(&records));
+                let mut lines = vec![self.format_response(&response)];
+                lines.extend(self.format_records(&records));
                 if self.group.should_downgrade(&context) {
                     lines.push("all who are left are classic".to_owned());
                 }
@@ -169,7 +174,7 @@ impl Scripted for Machine {
             }
             Err(failure) => {
                 assert_eq!(self.group.records(), before, "a failure changes nothing");
-                vec![shown_failure(&failure)]
+                vec![format_failure(&failure)]
             }
         }
     }
@@ -184,8 +189,8 @@ impl Machine {
         if partitions > 0 {
             let id = old.map_or_else(
                 || {
-                    self.drawn += 1;
-                    TopicId([self.drawn; 16])
+                    self.last_topic_id += 1;
+                    TopicId([self.last_topic_id; 16])
                 },
                 |old| old.id,
             );
@@ -201,7 +206,7 @@ impl Machine {
             settings: &settings,
         };
         let records = self.group.topics_changed(&context);
-        self.show_records(&records)
+        self.format_records(&records)
     }
 
     fn heartbeat(&self, words: &[&str]) -> ConsumerHeartbeat {
@@ -234,15 +239,15 @@ impl Machine {
     }
 
     fn partitions(&self, text: &str) -> Partitions {
-        let named = named(text);
-        let each = named.iter().flat_map(|(topic, partitions)| {
+        let by_name = parse_partitions(text);
+        let pairs = by_name.iter().flat_map(|(topic, partitions)| {
             let id = self.topics.by_name[topic].id;
             partitions.iter().map(move |partition| (id, *partition))
         });
-        each.collect()
+        pairs.collect()
     }
 
-    fn go_classic(&mut self, context: &RequestContext<'_>) -> Vec<String> {
+    fn downgrade(&mut self, context: &RequestContext<'_>) -> Vec<String> {
         let (plain, records) = self.group.to_classic(context);
         let mut lines = vec![format!("generation {}", plain.generation)];
         for member in &plain.members {
@@ -256,7 +261,7 @@ impl Machine {
             ));
         }
         self.group = ConsumerGroup::new("g");
-        lines.extend(self.show_records(&records));
+        lines.extend(self.format_records(&records));
         self.group = ConsumerGroup::new("g");
         lines
     }
@@ -273,11 +278,11 @@ impl Machine {
         )];
         for member in &group.members {
             let consumer = member.consumer.as_ref().unwrap();
-            let list = |all: &[(TopicId, String, Vec<u32>)]| {
-                let all = all
+            let list = |entries: &[(TopicId, String, Vec<u32>)]| {
+                let entries = entries
                     .iter()
                     .map(|(_, name, partitions)| format!("{name}:{}", numbers(partitions)));
-                all.collect::<Vec<_>>().join(";")
+                entries.collect::<Vec<_>>().join(";")
             };
             lines.push(format!(
                 "{}{} epoch={} reads [{}] shall read [{}]",
@@ -292,7 +297,7 @@ impl Machine {
     }
 
     /// Formats the records and replays their bytes into the shadow group.
-    fn show_records(&mut self, records: &[GroupRecord]) -> Vec<String> {
+    fn format_records(&mut self, records: &[GroupRecord]) -> Vec<String> {
         for record in records {
             let bytes = record.encode();
             let read = GroupRecord::decode(&bytes.key, bytes.value.as_deref()).unwrap();
@@ -303,11 +308,11 @@ impl Machine {
         assert_eq!(self.shadow.state(), self.group.state());
         records
             .iter()
-            .map(|record| format!("  {}", self.shown_record(record)))
+            .map(|record| format!("  {}", self.format_record(record)))
             .collect()
     }
 
-    fn shown_record(&self, record: &GroupRecord) -> String {
+    fn format_record(&self, record: &GroupRecord) -> String {
         match record {
             GroupRecord::ConsumerGroup { value, .. } => match value {
                 Some(value) => format!("epoch {}", value.epoch),
@@ -335,7 +340,10 @@ impl Machine {
                 None => "no target".to_owned(),
             },
             GroupRecord::TargetMember { member, value, .. } => match value {
-                Some(value) => format!("target of {member} [{}]", self.shown(&value.partitions)),
+                Some(value) => format!(
+                    "target of {member} [{}]",
+                    self.format_partitions(&value.partitions)
+                ),
                 None => format!("no target of {member}"),
             },
             GroupRecord::CurrentMember { member, value, .. } => match value {
@@ -344,13 +352,15 @@ impl Machine {
                         "{member} epoch {} after {} reads [{}]",
                         value.epoch,
                         value.previous_epoch,
-                        self.shown(&value.assigned)
+                        self.format_partitions(&value.assigned)
                     );
                     match value.state {
                         MemberState::Stable => {}
                         MemberState::UnrevokedPartitions => {
-                            line +=
-                                &format!(" gives up [{}]", self.shown(&value.pending_revocation));
+                            line += &format!(
+                                " gives up [{}]",
+                                self.format_partitions(&value.pending_revocation)
+                            );
                         }
                         MemberState::UnreleasedPartitions => line += " and waits",
                     }
@@ -366,7 +376,7 @@ impl Machine {
         }
     }
 
-    fn shown_response(&self, response: &Response) -> String {
+    fn format_response(&self, response: &Response) -> String {
         match response {
             Response::ConsumerHeartbeat {
                 member,
@@ -374,7 +384,10 @@ impl Machine {
                 assignment,
                 ..
             } => match assignment {
-                Some(all) => format!("{member} epoch {member_epoch} [{}]", self.shown(all)),
+                Some(assigned) => format!(
+                    "{member} epoch {member_epoch} [{}]",
+                    self.format_partitions(assigned)
+                ),
                 None => format!("{member} epoch {member_epoch}"),
             },
             Response::Joined(joined) => format!(
@@ -394,13 +407,13 @@ impl Machine {
         }
     }
 
-    fn shown(&self, all: &[OwnedPartitions]) -> String {
-        let named = all.iter().map(|owned| {
-            let gone = "gone".to_owned();
-            let name = self.topics.by_id.get(&owned.topic).unwrap_or(&gone);
+    fn format_partitions(&self, assignment: &[OwnedPartitions]) -> String {
+        let entries = assignment.iter().map(|owned| {
+            let placeholder = "gone".to_owned();
+            let name = self.topics.by_id.get(&owned.topic).unwrap_or(&placeholder);
             format!("{name}:{}", numbers(&owned.partitions))
         });
-        named.collect::<Vec<_>>().join(";")
+        entries.collect::<Vec<_>>().join(";")
     }
 }
 
@@ -411,14 +424,14 @@ fn unrecorded(response: Result<Response, Failure>) -> Result<Outcome, Failure> {
     })
 }
 
-fn shown_check(checked: Result<(), Failure>) -> String {
+fn format_check(checked: Result<(), Failure>) -> String {
     match checked {
         Ok(()) => "ok".to_owned(),
-        Err(failure) => shown_failure(&failure),
+        Err(failure) => format_failure(&failure),
     }
 }
 
-fn shown_failure(failure: &Failure) -> String {
+fn format_failure(failure: &Failure) -> String {
     format!(
         "{}: {}",
         failure.code,
@@ -445,7 +458,7 @@ fn member_id(word: &str) -> String {
 }
 
 /// `orders:0,1;users:0`, or `-`.
-fn named(text: &str) -> Vec<(String, Vec<u32>)> {
+fn parse_partitions(text: &str) -> Vec<(String, Vec<u32>)> {
     let topics = text.split(';').filter(|topic| *topic != "-");
     let topic = |topic: &str| {
         let (name, partitions) = topic.split_once(':').unwrap();
@@ -486,7 +499,7 @@ fn join(words: &[&str]) -> JoinGroup {
             .split(',')
             .map(str::to_owned)
             .collect(),
-        owned: named(value(words, "owned").unwrap_or("-")),
+        owned: parse_partitions(value(words, "owned").unwrap_or("-")),
         rack: None,
     };
     let metadata = subscription.encode();
@@ -508,7 +521,7 @@ fn join(words: &[&str]) -> JoinGroup {
 }
 
 /// `MEMBER/TOPIC/PARTITIONS`.
-fn plain(text: &str) -> ClassicMemberPlain {
+fn parse_classic_member(text: &str) -> ExportedClassicMember {
     let [member, topic, partitions] = text.split('/').collect::<Vec<_>>()[..] else {
         panic!("MEMBER/TOPIC/PARTITIONS, not {text}");
     };
@@ -519,10 +532,10 @@ fn plain(text: &str) -> ClassicMemberPlain {
     };
     let assignment = ConsumerProtocolAssignment {
         version: 1,
-        partitions: named(&format!("{topic}:{partitions}")),
+        partitions: parse_partitions(&format!("{topic}:{partitions}")),
     };
     let broken = Bytes::from_static(b"\0");
-    ClassicMemberPlain {
+    ExportedClassicMember {
         member: member.to_owned(),
         instance: None,
         client: Client::default(),

@@ -27,7 +27,7 @@ pub(crate) struct Machine {
     log: Vec<LogBatch>,
     in_flight: Vec<(WriteId, LogBatch)>,
     is_holding: bool,
-    is_dead: bool,
+    has_failed: bool,
     names: show::Names,
 }
 
@@ -45,7 +45,7 @@ impl Default for Machine {
             log: Vec::new(),
             in_flight: Vec::new(),
             is_holding: false,
-            is_dead: false,
+            has_failed: false,
             names: show::Names::default(),
         }
     }
@@ -96,7 +96,7 @@ impl Scripted for Machine {
                     Input::WriteFailed(WriteId(number(write)), code),
                     &mut lines,
                 );
-                self.is_dead = true;
+                self.has_failed = true;
             }
             ["restart"] => {
                 self.in_flight.clear();
@@ -117,7 +117,7 @@ impl Scripted for Machine {
             }
             other => panic!("{other:?} is no command"),
         }
-        if !self.is_dead {
+        if !self.has_failed {
             self.check_replay();
         }
         lines
@@ -159,7 +159,7 @@ impl Machine {
     fn restart(&mut self, now: Timestamp, lines: &mut Vec<String>) {
         self.seed += 1;
         self.coordinator = replayed(&self.settings, self.seed, &self.log);
-        (self.is_holding, self.is_dead) = (false, false);
+        (self.is_holding, self.has_failed) = (false, false);
         self.load(now, lines);
     }
 

@@ -12,7 +12,7 @@ mod show;
 use crate::coordinator::log;
 use millrace_testkit::script::{self, Scripted};
 
-fn play(name: &str, machine: impl Scripted) {
+fn run_script(name: &str, machine: impl Scripted) {
     script::play(env!("CARGO_MANIFEST_DIR"), name, machine);
 }
 
@@ -21,7 +21,7 @@ macro_rules! scripts {
         $(
             #[test]
             fn $name() {
-                play(concat!(stringify!($name), ".txt"), <$machine>::default());
+                run_script(concat!(stringify!($name), ".txt"), <$machine>::default());
             }
         )*
     };

@@ -139,8 +139,8 @@ fn record(record: &GroupRecord, topics: &TopicsImage) -> String {
 fn offset(value: &OffsetValue) -> String {
     let mut text = committed(&value.committed);
     write!(text, " at={}", value.commit_timestamp).unwrap();
-    if let Some(expires) = value.expire_timestamp {
-        write!(text, " expires={expires}").unwrap();
+    if let Some(expires_at) = value.expire_timestamp {
+        write!(text, " expires={expires_at}").unwrap();
     }
     text
 }
@@ -208,13 +208,13 @@ fn current(value: &CurrentMemberValue, topics: &TopicsImage) -> String {
     text
 }
 
-fn owned(all: &[OwnedPartitions], topics: &TopicsImage) -> String {
-    let mut each = Vec::new();
-    for owned in all {
+fn owned(assignment: &[OwnedPartitions], topics: &TopicsImage) -> String {
+    let mut entries = Vec::new();
+    for owned in assignment {
         let name = topics.by_id.get(&owned.topic).map_or("?", String::as_str);
-        each.extend(owned.partitions.iter().map(|at| format!("{name}-{at}")));
+        entries.extend(owned.partitions.iter().map(|at| format!("{name}-{at}")));
     }
-    format!("[{}]", each.join(" "))
+    format!("[{}]", entries.join(" "))
 }
 
 fn respond(response: &Response, topics: &TopicsImage) -> String {
@@ -264,7 +264,7 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
         Response::Committed(codes) => format!("committed {}", format_results(codes)),
         Response::OffsetsDeleted(codes) => format!("deleted {}", format_results(codes)),
         Response::Offsets(offsets) => {
-            let each = offsets.iter().map(|offset| {
+            let entries = offsets.iter().map(|offset| {
                 let value = match offset.error {
                     ErrorCode::None => {
                         let value = offset.committed.as_ref();
@@ -277,13 +277,13 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
                 };
                 format!(" {}-{}={value}", offset.topic, offset.partition)
             });
-            format!("offsets{}", each.collect::<String>())
+            format!("offsets{}", entries.collect::<String>())
         }
-        Response::Described(group) => described(group, topics),
+        Response::Described(group) => format_description(group, topics),
         Response::StreamsHeartbeat(_) | Response::StreamsDescribed(_) => format!("{response:?}"),
         Response::SharePartitions(_) | Response::ShareChanges(_) => format!("{response:?}"),
         Response::Listed(groups) => {
-            let each = groups.iter().map(|group| {
+            let entries = groups.iter().map(|group| {
                 format!(
                     " [{} {} {} {}]",
                     group.group,
@@ -292,12 +292,12 @@ fn respond(response: &Response, topics: &TopicsImage) -> String {
                     group.group_type.name()
                 )
             });
-            format!("listed{}", each.collect::<String>())
+            format!("listed{}", entries.collect::<String>())
         }
     }
 }
 
-fn described(group: &DescribedGroup, topics: &TopicsImage) -> String {
+fn format_description(group: &DescribedGroup, topics: &TopicsImage) -> String {
     let mut text = format!(
         "{} {} {} type={} protocol={} epoch={}",
         group.group,

@@ -41,23 +41,23 @@ fn memory_and_log_match_the_model() {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (0..SEEDS).collect(),
     };
-    let mut seen = Vec::new();
+    let mut event_counts = Vec::new();
     for seed in &seeds {
         println!("seed {seed}");
-        seen.push(std::mem::take(&mut run(*seed).0.seen));
+        event_counts.push(std::mem::take(&mut run(*seed).0.event_counts));
     }
-    let sum = |times: fn(&EventCounts) -> usize| seen.iter().map(times).sum::<usize>();
+    let sum = |times: fn(&EventCounts) -> usize| event_counts.iter().map(times).sum::<usize>();
     if seeds.len() > 1 {
         let min = [
-            sum(|seen| seen.restarts),
-            sum(|seen| seen.checkpoints),
-            sum(|seen| seen.cut_off),
-            sum(|seen| seen.expired),
-            sum(|seen| seen.moved),
-            sum(|seen| seen.overtaken),
+            sum(|event_counts| event_counts.restarts),
+            sum(|event_counts| event_counts.checkpoints),
+            sum(|event_counts| event_counts.cut_off),
+            sum(|event_counts| event_counts.expired),
+            sum(|event_counts| event_counts.committed_by_marker),
+            sum(|event_counts| event_counts.superseded),
         ];
-        let is_enough = min.iter().all(|times| *times > 5 * seeds.len());
-        assert!(is_enough, "the runs tried too little: {min:?}");
+        let has_coverage = min.iter().all(|times| *times > 5 * seeds.len());
+        assert!(has_coverage, "the runs tried too little: {min:?}");
     }
 }
 
@@ -71,7 +71,7 @@ fn the_same_seed_gives_the_same_run() {
 fn planted_faults_are_detected() {
     for fault in [
         Planted::OffsetsNotReplayed,
-        Planted::AnswerBeforeWritten,
+        Planted::ResponseBeforeWrite,
         Planted::PendingNotInSnapshot,
         Planted::MarkerOverridesCommit,
     ] {

@@ -31,8 +31,8 @@ pub(crate) struct Offsets {
     pub(crate) committed: BTreeMap<Key, SentOffset>,
     pub(crate) pending: BTreeMap<(Key, i64), SentOffset>,
     /// Counts of offsets that markers committed, and of those that were superseded.
-    pub(crate) moved: usize,
-    pub(crate) overtaken: usize,
+    pub(crate) committed_by_marker: usize,
+    pub(crate) superseded: usize,
 }
 
 impl Offsets {
@@ -52,20 +52,23 @@ impl Offsets {
             }
             Event::Remove(key) => {
                 self.committed.remove(&key);
-                self.pending.retain(|(of, _), _| *of != key);
+                self.pending
+                    .retain(|(pending_key, _), _| *pending_key != key);
             }
             Event::End {
                 producer,
                 is_commit,
             } => {
-                let ended = self.pending.extract_if(.., |(_, by), _| *by == producer);
+                let ended = self
+                    .pending
+                    .extract_if(.., |(_, owner), _| *owner == producer);
                 for ((key, _), sent) in ended.filter(|_| is_commit) {
                     let committed = self.committed.get(&key);
                     if committed.is_some_and(|committed| committed.number > sent.number) {
-                        self.overtaken += 1;
+                        self.superseded += 1;
                         continue;
                     }
-                    self.moved += 1;
+                    self.committed_by_marker += 1;
                     self.committed.insert(key, sent);
                 }
             }
@@ -93,7 +96,7 @@ impl Offsets {
             Event::Commit(key, _) | Event::Stage(_, key, _) | Event::Remove(key) => vec![key.0],
             Event::End { producer, .. } => {
                 let pending = self.pending.keys();
-                let ended = pending.filter(|(_, by)| *by == producer);
+                let ended = pending.filter(|(_, owner)| *owner == producer);
                 ended.map(|(key, _)| key.0).collect()
             }
         }
@@ -107,41 +110,41 @@ pub(crate) struct Oracle {
     in_flight: Vec<(u64, Event, i64)>,
     pub(crate) now: Offsets,
     /// The last write that changed a group.
-    newest: BTreeMap<&'static str, u64>,
+    latest_writes: BTreeMap<&'static str, u64>,
 }
 
 impl Oracle {
     pub(crate) fn append(&mut self, write: u64, event: Event, at: i64) {
         for group in self.now.groups_of(event) {
-            self.newest.insert(group, write);
+            self.latest_writes.insert(group, write);
         }
         self.now.apply(event, at);
         self.in_flight.push((write, event, at));
     }
 
     /// Marks the writes below this number as durable.
-    pub(crate) fn written(&mut self, below: u64) {
-        self.durable = self.after(below);
-        self.in_flight.retain(|(write, ..)| *write >= below);
+    pub(crate) fn written(&mut self, end: u64) {
+        self.durable = self.after(end);
+        self.in_flight.retain(|(write, ..)| *write >= end);
     }
 
     /// Discards all writes in flight.
-    pub(crate) fn crashed(&mut self) {
+    pub(crate) fn crash(&mut self) {
         self.in_flight.clear();
         self.now = self.durable.clone();
-        self.newest.clear();
+        self.latest_writes.clear();
     }
 
     /// Returns the state after exactly the writes below this number.
-    pub(crate) fn after(&self, below: u64) -> Offsets {
+    pub(crate) fn after(&self, end: u64) -> Offsets {
         let mut offsets = self.durable.clone();
-        let kept = self.in_flight.iter().filter(|(write, ..)| *write < below);
-        kept.for_each(|(_, event, at)| offsets.apply(*event, *at));
+        let surviving = self.in_flight.iter().filter(|(write, ..)| *write < end);
+        surviving.for_each(|(_, event, at)| offsets.apply(*event, *at));
         offsets
     }
 
     /// Returns the number of writes that must be durable before a response about the group.
     pub(crate) fn writes_of(&self, group: &str) -> u64 {
-        self.newest.get(group).map_or(0, |write| write + 1)
+        self.latest_writes.get(group).map_or(0, |write| write + 1)
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct World {
     before: Option<CommitOffset>,
     oracle: Oracle,
     pub(crate) trace: Vec<String>,
-    pub(crate) seen: EventCounts,
+    pub(crate) event_counts: EventCounts,
 }
 
 /// Event counts, which let a test check its coverage.
@@ -51,8 +51,8 @@ pub(crate) struct EventCounts {
     pub(crate) checkpoints: usize,
     pub(crate) cut_off: usize,
     pub(crate) expired: usize,
-    pub(crate) moved: usize,
-    pub(crate) overtaken: usize,
+    pub(crate) committed_by_marker: usize,
+    pub(crate) superseded: usize,
 }
 
 impl World {
@@ -77,7 +77,7 @@ impl World {
             before: None,
             oracle: Oracle::default(),
             trace: Vec::new(),
-            seen: EventCounts::default(),
+            event_counts: EventCounts::default(),
         };
         world.load();
         world
@@ -102,9 +102,9 @@ impl World {
         }
         // Most steps happen within the same millisecond.
         let is_long = self.random.u8(..16) == 0;
-        let longest = if is_long { RETENTION_MS } else { 1 };
-        self.pass(longest);
-        let group = self.any_group();
+        let max_ms = if is_long { RETENTION_MS } else { 1 };
+        self.pass(max_ms);
+        let group = self.random_group();
         self.fetch(group);
         self.check();
     }
@@ -114,8 +114,8 @@ impl World {
         for producer in 0..PRODUCERS {
             self.end_transaction(producer, true);
         }
-        self.seen.moved = self.oracle.now.moved;
-        self.seen.overtaken = self.oracle.now.overtaken;
+        self.event_counts.committed_by_marker = self.oracle.now.committed_by_marker;
+        self.event_counts.superseded = self.oracle.now.superseded;
         let end = self.now + 3 * RETENTION_MS;
         while self.now < end {
             self.pass(RETENTION_MS / 4);
@@ -127,7 +127,7 @@ impl World {
     }
 
     fn commit(&mut self) {
-        let (commit, results) = self.some_offsets();
+        let (commit, results) = self.random_offsets();
         let events = offset_events(&commit, &results, Event::Commit);
         self.write(
             Request::Commit(commit),
@@ -139,7 +139,7 @@ impl World {
     fn stage(&mut self) {
         let producer = self.random.usize(..PRODUCERS);
         let (id, epoch) = (producer_id(producer), ProducerEpoch(self.epochs[producer]));
-        let (commit, results) = self.some_offsets();
+        let (commit, results) = self.random_offsets();
         let stage = |key, offset| Event::Stage(id.0, key, offset);
         let events = offset_events(&commit, &results, stage);
         let request = Request::CommitInTransaction(TransactionalCommit {
@@ -175,14 +175,14 @@ impl World {
     }
 
     fn delete_offsets(&mut self) {
-        let group = self.any_group();
-        let key = self.any_key(group);
-        let known = self.keys_of(|(of, ..)| *of == group);
-        let response = match known.is_empty() {
+        let group = self.random_group();
+        let key = self.random_key(group);
+        let existing = self.keys_of(|(key_group, ..)| *key_group == group);
+        let response = match existing.is_empty() {
             true => failed(ErrorCode::GroupIdNotFound),
             false => Response::OffsetsDeleted(vec![ErrorCode::None]),
         };
-        let removed = known.get(&key).map(|key| Event::Remove(*key));
+        let removed = existing.get(&key).map(|key| Event::Remove(*key));
         let request = Request::DeleteOffsets {
             group: group.to_owned(),
             partitions: vec![(key.1.to_owned(), key.2)],
@@ -191,28 +191,28 @@ impl World {
     }
 
     fn delete_group(&mut self) {
-        let group = self.any_group();
-        let known = self.keys_of(|(of, ..)| *of == group);
-        let response = match known.is_empty() {
+        let group = self.random_group();
+        let existing = self.keys_of(|(key_group, ..)| *key_group == group);
+        let response = match existing.is_empty() {
             true => failed(ErrorCode::GroupIdNotFound),
             false => Response::Done,
         };
-        let removed: Vec<Event> = known.into_iter().map(Event::Remove).collect();
+        let removed: Vec<Event> = existing.into_iter().map(Event::Remove).collect();
         let group = group.to_owned();
         self.write(Request::Delete { group }, response, &removed);
     }
 
     /// Deletes a topic, or recreates it once the deletion is durable.
     fn toggle_topic(&mut self) {
-        let is_there = self.topics.by_name.len() == TOPICS.len();
-        if is_there {
+        let exists = self.topics.by_name.len() == TOPICS.len();
+        if exists {
             self.topics = Arc::new(topics(TOPICS.len() - 1));
         } else {
             self.complete_writes(self.in_flight.len());
             self.topics = Arc::new(topics(TOPICS.len()));
         }
         let appended = self.handle_input(Input::Topics(Arc::clone(&self.topics)));
-        self.topics_are_gone(appended);
+        self.check_topic_deletion(appended);
     }
 
     /// Appends a checkpoint when no write is in flight, and trims the earlier log. A crash may
@@ -229,23 +229,23 @@ impl World {
             .push(format!("{} checkpoint, {written} of {parts:?}", self.now));
         if written == parts.len() {
             self.log = parts;
-            self.seen.checkpoints += 1;
+            self.event_counts.checkpoints += 1;
         } else {
             self.log.extend(parts.into_iter().take(written));
-            self.seen.cut_off += usize::from(written > 0);
+            self.event_counts.cut_off += usize::from(written > 0);
             self.crash();
         }
     }
 
     /// Kills the coordinator. Writes in flight may or may not reach the log.
     fn crash(&mut self) {
-        let survive = self.random.usize(..=self.in_flight.len());
-        self.make_durable(survive);
+        let surviving_writes = self.random.usize(..=self.in_flight.len());
+        self.make_durable(surviving_writes);
         self.in_flight.clear();
         self.waiting.clear();
-        self.oracle.crashed();
+        self.oracle.crash();
         self.trace.push(format!("{} crash", self.now));
-        self.seen.restarts += 1;
+        self.event_counts.restarts += 1;
         self.coordinator = replayed(&self.settings, 0, &self.log);
         self.load();
     }
@@ -257,11 +257,11 @@ impl World {
         self.coordinator
             .loaded(Timestamp(self.now), topics, &mut effects);
         let appended = self.apply_effects(effects);
-        self.topics_are_gone(appended);
+        self.check_topic_deletion(appended);
     }
 
-    fn pass(&mut self, longest_ms: i64) {
-        self.now += self.random.i64(0..=longest_ms);
+    fn pass(&mut self, max_ms: i64) {
+        self.now += self.random.i64(0..=max_ms);
         let count = self.random.usize(..=self.in_flight.len());
         self.complete_writes(count);
         if self.wake_at.is_some_and(|at| at <= self.now) {
@@ -279,7 +279,7 @@ impl World {
                 expired.is_subset(&may_expire),
                 "{expired:?} of {may_expire:?}"
             );
-            self.seen.expired += expired.len();
+            self.event_counts.expired += expired.len();
         }
     }
 
@@ -309,29 +309,33 @@ impl World {
             !is_of_all || !is_empty
         };
         let response = Response::Offsets(described.filter(is_reported).collect());
-        let named = keys.iter().map(|key| (key.1.to_owned(), vec![key.2]));
+        let partitions = keys.iter().map(|key| (key.1.to_owned(), vec![key.2]));
         let request = Request::FetchOffsets(FetchOffsets {
             group: group.to_owned(),
             member: None,
             member_epoch: -1,
-            partitions: (!is_of_all).then(|| named.collect()),
+            partitions: (!is_of_all).then(|| partitions.collect()),
             require_stable,
         });
-        let needs = self.oracle.writes_of(group);
-        let appended = self.call(request, response, needs);
+        let required_writes = self.oracle.writes_of(group);
+        let appended = self.call(request, response, required_writes);
         assert_eq!(appended, [], "reading changes nothing");
     }
 
     /// Checks the current state, and the state that a successor would have at every crash point.
     fn check(&self) {
         assert_eq!(visible(&self.coordinator), self.oracle.now.visible());
-        for kept in 0..=self.in_flight.len() {
-            let in_flight = self.in_flight.iter().take(kept).map(|(_, batch)| batch);
-            let again = replayed(&self.settings, 0, self.log.iter().chain(in_flight));
-            let expected = self.oracle.after(self.durable + kept as u64);
-            assert_eq!(visible(&again), expected.visible(), "after a crash");
-            if kept == self.in_flight.len() {
-                let is_same = again.snapshot() == self.coordinator.snapshot();
+        for surviving_writes in 0..=self.in_flight.len() {
+            let in_flight = self
+                .in_flight
+                .iter()
+                .take(surviving_writes)
+                .map(|(_, batch)| batch);
+            let recovered = replayed(&self.settings, 0, self.log.iter().chain(in_flight));
+            let expected = self.oracle.after(self.durable + surviving_writes as u64);
+            assert_eq!(visible(&recovered), expected.visible(), "after a crash");
+            if surviving_writes == self.in_flight.len() {
+                let is_same = recovered.snapshot() == self.coordinator.snapshot();
                 assert!(is_same, "a replay differs");
             }
         }
@@ -340,19 +344,28 @@ impl World {
     /// Sends a request that changes offsets. A request without effect must write nothing.
     fn write(&mut self, request: Request, response: Response, events: &[Event]) {
         let write = self.durable + self.in_flight.len() as u64;
-        let needs = write + u64::from(!events.is_empty());
-        let needs = if events.is_empty() { 0 } else { needs };
-        let appended = self.call(request, response, needs);
+        let required_writes = write + u64::from(!events.is_empty());
+        let required_writes = if events.is_empty() {
+            0
+        } else {
+            required_writes
+        };
+        let appended = self.call(request, response, required_writes);
         assert_eq!(appended.len(), usize::from(!events.is_empty()));
         for event in events {
             self.oracle.append(write, *event, self.now);
         }
     }
 
-    fn call(&mut self, request: Request, response: Response, needs: u64) -> Vec<(u64, LogBatch)> {
+    fn call(
+        &mut self,
+        request: Request,
+        response: Response,
+        required_writes: u64,
+    ) -> Vec<(u64, LogBatch)> {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.waiting.insert(ticket, (response, needs));
+        self.waiting.insert(ticket, (response, required_writes));
         self.handle_input(Input::Request {
             ticket,
             client: Client::default(),
@@ -380,9 +393,12 @@ impl World {
                     self.in_flight.push_back((write, batch));
                 }
                 Effect::Respond { ticket, response } => {
-                    let (reply, needs) = self.waiting.remove(&ticket).unwrap();
+                    let (reply, required_writes) = self.waiting.remove(&ticket).unwrap();
                     assert_eq!(response, reply);
-                    assert!(self.durable >= needs, "{response:?} is not durable");
+                    assert!(
+                        self.durable >= required_writes,
+                        "{response:?} is not durable"
+                    );
                 }
                 Effect::SendShareChanges { .. } => panic!("the model has no share groups"),
                 Effect::WakeAt(at) => self.wake_at = Some(at.0),
@@ -407,7 +423,7 @@ impl World {
     }
 
     /// Checks that exactly the offsets of deleted topics are removed.
-    fn topics_are_gone(&mut self, appended: Vec<(u64, LogBatch)>) {
+    fn check_topic_deletion(&mut self, appended: Vec<(u64, LogBatch)>) {
         let topics = Arc::clone(&self.topics);
         let expected = self.keys_of(|(_, topic, _)| !topics.by_name.contains_key(*topic));
         assert_eq!(self.remove(appended), expected);
@@ -437,7 +453,7 @@ impl World {
     }
 
     /// Returns new or repeated offsets and their expected error codes.
-    fn some_offsets(&mut self) -> (CommitOffset, Vec<ErrorCode>) {
+    fn random_offsets(&mut self) -> (CommitOffset, Vec<ErrorCode>) {
         let before = self.before.take_if(|_| self.random.bool());
         let commit = before.unwrap_or_else(|| self.new_offsets());
         if self.random.bool() {
@@ -454,9 +470,9 @@ impl World {
 
     /// Returns one to three new offsets.
     fn new_offsets(&mut self) -> CommitOffset {
-        let group = self.any_group();
+        let group = self.random_group();
         let count = self.random.usize(1..4);
-        let keys: Vec<Key> = (0..count).map(|_| self.any_key(group)).collect();
+        let keys: Vec<Key> = (0..count).map(|_| self.random_key(group)).collect();
         let offsets = keys.iter().map(|(_, topic, partition)| AlterOffsets {
             topic: (*topic).to_owned(),
             partition: *partition,
@@ -472,18 +488,18 @@ impl World {
         }
     }
 
-    fn any_group(&mut self) -> &'static str {
+    fn random_group(&mut self) -> &'static str {
         GROUPS[self.random.usize(..GROUPS.len())]
     }
 
-    fn any_key(&mut self, group: &'static str) -> Key {
+    fn random_key(&mut self, group: &'static str) -> Key {
         let (topic, partitions) = TOPICS[self.random.usize(..TOPICS.len())];
         (group, topic, self.random.u32(..partitions))
     }
 
-    fn keys_of(&self, is_wanted: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
+    fn keys_of(&self, predicate: impl Fn(&Key) -> bool) -> BTreeSet<Key> {
         let keys = self.oracle.now.keys();
-        keys.into_iter().filter(is_wanted).collect()
+        keys.into_iter().filter(predicate).collect()
     }
 }
 
@@ -492,8 +508,9 @@ fn offset_events(
     results: &[ErrorCode],
     event: impl Fn(Key, i64) -> Event,
 ) -> Vec<Event> {
-    let each = commit.offsets.iter().zip(results);
-    each.filter(|(_, result)| **result == ErrorCode::None)
+    let pairs = commit.offsets.iter().zip(results);
+    pairs
+        .filter(|(_, result)| **result == ErrorCode::None)
         .map(|(offset, _)| {
             let key = key(&commit.group, &offset.topic, offset.partition);
             event(key, offset.committed.offset.0)
@@ -502,8 +519,9 @@ fn offset_events(
 }
 
 fn visible(coordinator: &Coordinator) -> Vec<(Key, i64)> {
-    let all = coordinator.committed();
-    all.map(|it| (key(it.group, it.topic, it.partition), it.committed.offset.0))
+    let offsets = coordinator.committed();
+    offsets
+        .map(|it| (key(it.group, it.topic, it.partition), it.committed.offset.0))
         .collect()
 }
 

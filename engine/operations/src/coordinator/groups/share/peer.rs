@@ -150,7 +150,7 @@ pub(crate) fn by_leader<T: Clone>(
         .flat_map(|(leader, items)| {
             items
                 .chunks(MAX_PARTITIONS)
-                .map(|some| (*leader, some.to_vec()))
+                .map(|chunk| (*leader, chunk.to_vec()))
         })
         .collect()
 }

@@ -18,8 +18,8 @@ use super::ShareChanges;
 use super::peer::{MAX_MESSAGES, PeerRequest, by_leader, call_leader};
 
 /// The pause after a failed round, which grows with each consecutive failure up to the maximum.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The number of failed rounds between two warnings.
 const ROUNDS_PER_WARNING: u32 = 30;
@@ -30,7 +30,7 @@ pub(super) async fn run(shard: Rc<Shard>, changes: ShareChanges) {
         if failures == 0 {
             warn_of_short_retention(&shard, &changes.group, &pending);
         }
-        let Err(rejection) = round(&shard, &changes, pending).await else {
+        let Err(rejection) = send_round(&shard, &changes, pending).await else {
             failures = 0;
             continue;
         };
@@ -38,12 +38,12 @@ pub(super) async fn run(shard: Rc<Shard>, changes: ShareChanges) {
         if failures % ROUNDS_PER_WARNING == 0 {
             millrace_log::warn!(group = ?changes.group, refusal = %rejection, "a partition leader has not committed a share group's state; retrying");
         }
-        sleep((RETRY_PAUSE * failures).min(MAX_RETRY_PAUSE)).await;
+        sleep((RETRY_BACKOFF * failures).min(MAX_RETRY_BACKOFF)).await;
     }
 }
 
 /// Sends each change once. Returns the first error.
-async fn round(
+async fn send_round(
     shard: &Rc<Shard>,
     changes: &ShareChanges,
     pending: Vec<PendingChange>,

@@ -67,7 +67,7 @@ struct AclFields {
 pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let names = users::names(shard, &caller)?;
-    let found = rules::find(shard, &caller, &AclFilter::ALL)?;
+    let acls = rules::find(shard, &caller, &AclFilter::ALL)?;
     let user = |name: &String| {
         let logins = users::logins(shard, &caller, name)?;
         Ok(User {
@@ -79,15 +79,15 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
             is_super_user: users::is_super_user(shard, name),
         })
     };
-    let known = names.iter().take(MAX_LISTED).map(user);
-    let known: Result<_, Rejection> = known.collect();
+    let users = names.iter().take(MAX_LISTED).map(user);
+    let users: Result<_, Rejection> = users.collect();
     Ok(json(&Access {
         logins: shard.access().requires_logins(),
         rules_hold: shard.access().rules().is_some(),
         total_users: names.len(),
-        users: known?,
-        total_rules: found.len(),
-        rules: found.iter().take(MAX_LISTED).map(|acl| rule(acl)).collect(),
+        users: users?,
+        total_rules: acls.len(),
+        rules: acls.iter().take(MAX_LISTED).map(|acl| rule(acl)).collect(),
     }))
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn create_user(request: &Request<'_>) -> ApiResult {
         password,
         admin,
     } = authorized_body(request)?;
-    let (role, switches): (_, &[&str]) = match admin {
+    let (role, flags): (_, &[&str]) = match admin {
         true => (Role::Administrator, &["--admin"]),
         false => (Role::Ordinary, &[]),
     };
@@ -109,11 +109,11 @@ pub(super) async fn create_user(request: &Request<'_>) -> ApiResult {
         ));
     }
     let password = secret(password)?;
-    if intent(request) == Intent::Make {
+    if intent(request) == Intent::Apply {
         let credentials = credentials(password).await;
         users::create(request.shard, &request.caller(), &name, credentials, role).await?;
     }
-    let command = commands::named("user create", &name, switches);
+    let command = commands::with_name("user create", &name, flags);
     Ok(json(&done(request, Some(command))))
 }
 
@@ -121,21 +121,21 @@ pub(super) async fn create_user(request: &Request<'_>) -> ApiResult {
 pub(super) async fn change_password(request: &Request<'_>) -> ApiResult {
     let NewPassword { name, password } = authorized_body(request)?;
     let password = secret(password)?;
-    if intent(request) == Intent::Make {
+    if intent(request) == Intent::Apply {
         let credentials = credentials(password).await;
         users::change_password(request.shard, &request.caller(), &name, credentials).await?;
     }
-    let command = commands::named("user password", &name, &[]);
+    let command = commands::with_name("user password", &name, &[]);
     Ok(json(&done(request, Some(command))))
 }
 
 /// `DELETE users`.
 pub(super) async fn delete_user(request: &Request<'_>) -> ApiResult {
     let UserName { name } = authorized_body(request)?;
-    if intent(request) == Intent::Make {
+    if intent(request) == Intent::Apply {
         users::delete(request.shard, &request.caller(), &name).await?;
     }
-    let command = commands::named("user delete", &name, &[]);
+    let command = commands::with_name("user delete", &name, &[]);
     Ok(json(&done(request, Some(command))))
 }
 
@@ -144,8 +144,8 @@ pub(super) async fn add_acl(request: &Request<'_>) -> ApiResult {
     // This applies the validation of the other protocols.
     let acl = rule_from_wire(&rule_to_wire(&parse_acl(authorized_body(request)?)?))?;
     let command = commands::acl("add", describe(&acl));
-    if intent(request) == Intent::Make {
-        rules::exchange(request.shard, &request.caller(), Vec::new(), vec![acl]).await?;
+    if intent(request) == Intent::Apply {
+        rules::replace(request.shard, &request.caller(), Vec::new(), vec![acl]).await?;
     }
     Ok(json(&done(request, command)))
 }
@@ -153,10 +153,9 @@ pub(super) async fn add_acl(request: &Request<'_>) -> ApiResult {
 /// `DELETE acls`.
 pub(super) async fn remove_acl(request: &Request<'_>) -> ApiResult {
     let acl = parse_acl(authorized_body(request)?)?;
-    if intent(request) == Intent::Make {
-        let filters = vec![AclFilter::exactly(&acl)];
-        let removed =
-            rules::exchange(request.shard, &request.caller(), filters, Vec::new()).await?;
+    if intent(request) == Intent::Apply {
+        let filters = vec![AclFilter::exact(&acl)];
+        let removed = rules::replace(request.shard, &request.caller(), filters, Vec::new()).await?;
         if removed.iter().all(Vec::is_empty) {
             return Err(Rejection::new(ErrorCode::ResourceNotFound, "there is no such ACL").into());
         }
@@ -169,7 +168,9 @@ pub(super) async fn remove_acl(request: &Request<'_>) -> ApiResult {
 
 /// Authorizes the caller before the operation does, so that dry runs and hashing need permission too.
 fn authorized_body<T: DeserializeOwned>(request: &Request<'_>) -> Result<T, Problem> {
-    request.caller().may(Operation::Alter, Resource::CLUSTER)?;
+    request
+        .caller()
+        .authorize(Operation::Alter, Resource::CLUSTER)?;
     body(request)
 }
 
@@ -184,12 +185,12 @@ fn secret(password: String) -> Result<Secret, Problem> {
 
 /// Derives the stored credentials on a blocking thread.
 async fn credentials(password: Secret) -> Result<Vec<CredentialChange>, Rejection> {
-    let [Ok(one), Ok(other)] = [logins::nonce(), logins::nonce()] else {
+    let [Ok(first), Ok(other)] = [logins::nonce(), logins::nonce()] else {
         let message = "cannot obtain random bytes from the system";
         return Err(Rejection::new(ErrorCode::UnknownServerError, message));
     };
     let iterations = NonZeroU32::new(DEFAULT_ITERATIONS).expect("the default is not zero");
-    Ok(blocking(move || for_every_mechanism(&password, [one, other], iterations)).await)
+    Ok(blocking(move || for_every_mechanism(&password, [first, other], iterations)).await)
 }
 
 fn parse_acl(fields: AclFields) -> Result<Acl, Problem> {
@@ -204,10 +205,10 @@ fn parse_acl(fields: AclFields) -> Result<Acl, Problem> {
     })
 }
 
-fn one_of<T: Copy + ToString>(all: &[T], field: &str, text: &str) -> Result<T, Problem> {
-    let names: Vec<String> = all.iter().map(T::to_string).collect();
+fn one_of<T: Copy + ToString>(choices: &[T], field: &str, text: &str) -> Result<T, Problem> {
+    let names: Vec<String> = choices.iter().map(T::to_string).collect();
     match names.iter().position(|it| it.eq_ignore_ascii_case(text)) {
-        Some(at) => Ok(all[at]),
+        Some(at) => Ok(choices[at]),
         None => Err(Problem::query(format!(
             "`{field}` must be one of {}",
             names.join(", ")

@@ -81,12 +81,12 @@ struct ResetTo {
 }
 
 pub(super) fn intent(request: &Request<'_>) -> Intent {
-    Intent::of(request.query.has("plan"))
+    Intent::from_validate_only(request.query.has("plan"))
 }
 
 pub(super) fn done(request: &Request<'_>, command: Option<String>) -> Done {
     Done {
-        done: intent(request) == Intent::Make,
+        done: intent(request) == Intent::Apply,
         command,
     }
 }
@@ -125,7 +125,7 @@ pub(super) async fn create(request: &Request<'_>) -> ApiResult {
     );
     let topic = NewTopic {
         name: create.name,
-        placement: Placement::Counted {
+        placement: Placement::Automatic {
             partitions: create.partitions,
             replication: create.replication_factor,
         },
@@ -136,7 +136,7 @@ pub(super) async fn create(request: &Request<'_>) -> ApiResult {
 }
 
 /// Returns the topic with this name if it still has the ID that the client saw.
-fn same(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Problem> {
+fn topic_with_id(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Problem> {
     let topic = topics::describe(request.shard, &request.caller(), name)?;
     match topic.id.to_string() == id {
         true => Ok(topic),
@@ -147,20 +147,20 @@ fn same(request: &Request<'_>, name: &str, id: &str) -> Result<ClusterTopic, Pro
 }
 
 /// Rejects the request if a setting has changed since the client read it.
-fn check_seen(
+fn check_unchanged(
     request: &Request<'_>,
     topic: &ClusterTopic,
-    seen: &BTreeMap<String, String>,
+    expected: &BTreeMap<String, String>,
 ) -> Result<(), Problem> {
     let settings = topic_settings::describe(request.shard, &request.caller(), topic);
     for setting in settings {
-        if let Some(seen) = seen.get(setting.name)
-            && *seen != setting.value
+        if let Some(expected) = expected.get(setting.name)
+            && *expected != setting.value
         {
             let (name, value) = (setting.name, setting.value);
             let message = format!("another user has set {name} to `{value}` in the meantime");
             return Err(
-                Problem::changed(message).hinting("reload the setting before you change it")
+                Problem::changed(message).with_hint("reload the setting before you change it")
             );
         }
     }
@@ -171,8 +171,8 @@ fn check_seen(
 pub(super) async fn alter(request: &Request<'_>, name: &str) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
     let alter: Alter = body(request)?;
-    let topic = same(request, name, &alter.id)?;
-    check_seen(request, &topic, &alter.seen)?;
+    let topic = topic_with_id(request, name, &alter.id)?;
+    check_unchanged(request, &topic, &alter.seen)?;
     let changes = settings(alter.configs)?;
     if changes.is_empty() && alter.partitions.is_none() {
         return Err(Problem::query("the request contains no changes"));
@@ -182,13 +182,13 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> ApiResult {
     // Validate the partition count first, so that an invalid one does not leave only the settings
     // changed.
     if let Some(total) = alter.partitions {
-        topics::grow(shard, &caller, name, total, None, Intent::Rehearse).await?;
+        topics::add_partitions(shard, &caller, name, total, None, Intent::ValidateOnly).await?;
     }
     if !changes.is_empty() {
         resource.change(&caller, changes, intent(request)).await?;
     }
     if let Some(total) = alter.partitions {
-        topics::grow(shard, &caller, name, total, None, intent(request)).await?;
+        topics::add_partitions(shard, &caller, name, total, None, intent(request)).await?;
     }
     Ok(json(&done(request, Some(command))))
 }
@@ -196,11 +196,11 @@ pub(super) async fn alter(request: &Request<'_>, name: &str) -> ApiResult {
 /// `DELETE topics/NAME`.
 pub(super) async fn delete(request: &Request<'_>, name: &str) -> ApiResult {
     let delete: Delete = body(request)?;
-    let topic = same(request, name, &delete.id)?;
+    let topic = topic_with_id(request, name, &delete.id)?;
     if delete.name != name {
         return Err(Problem::query("the name does not match the topic"));
     }
-    if intent(request) == Intent::Make {
+    if intent(request) == Intent::Apply {
         let caller = request.caller();
         topics::delete(request.shard, &caller, TopicRef::Id(topic.id)).await?;
     }
@@ -249,9 +249,11 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> ApiResult {
         (None, Some(key)) => partition_of_key(key, count),
         // Any partition is acceptable, so prefer one that this broker leads.
         (None, None) => {
-            let here = Some(request.shard.broker());
-            let own = topic.partitions.iter().position(|it| it.leader == here);
-            own.and_then(|own| u32::try_from(own).ok()).unwrap_or(0)
+            let local_id = Some(request.shard.broker());
+            let local_partition = topic.partitions.iter().position(|it| it.leader == local_id);
+            local_partition
+                .and_then(|local_partition| u32::try_from(local_partition).ok())
+                .unwrap_or(0)
         }
     };
     let log = LogId {
@@ -260,8 +262,8 @@ pub(super) async fn produce(request: &Request<'_>, name: &str) -> ApiResult {
     };
     let cluster_queries = &request.console.cluster_queries;
     let offset = match intent(request) {
-        Intent::Rehearse => None,
-        Intent::Make => Some(
+        Intent::ValidateOnly => None,
+        Intent::Apply => Some(
             cluster_queries
                 .produce(&request.caller(), log, &record)
                 .await?,
@@ -279,8 +281,8 @@ pub(super) async fn delete_group(request: &Request<'_>) -> ApiResult {
     let group = groups::name(request)?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     match intent(request) {
-        Intent::Make => cluster_queries.delete_group(&caller, group).await?,
-        Intent::Rehearse => drop(cluster_queries.group(&caller, group).await?),
+        Intent::Apply => cluster_queries.delete_group(&caller, group).await?,
+        Intent::ValidateOnly => drop(cluster_queries.group(&caller, group).await?),
     }
     Ok(json(&done(request, Some(commands::delete_group(group)))))
 }
@@ -347,19 +349,21 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         topic: topic.id,
         partition: PartitionId(partition),
     };
-    let everywhere = |position| {
+    let for_all_partitions = |position| {
         partitions
             .iter()
             .map(move |it| (log(*it), position))
             .collect()
     };
-    let found = cluster_queries.find(&caller, everywhere(position)).await;
-    let ends = cluster_queries
-        .find(&caller, everywhere(Position::Latest))
+    let found = cluster_queries
+        .find(&caller, for_all_partitions(position))
         .await;
-    let places = reading.iter().flat_map(|reading| &reading.places);
-    let places = places.filter(|progress| progress.topic == *topic.name);
-    let committed: BTreeMap<_, _> = places.map(|it| (it.partition, it.committed)).collect();
+    let ends = cluster_queries
+        .find(&caller, for_all_partitions(Position::Latest))
+        .await;
+    let positions = reading.iter().flat_map(|reading| &reading.places);
+    let positions = positions.filter(|progress| progress.topic == *topic.name);
+    let committed: BTreeMap<_, _> = positions.map(|it| (it.partition, it.committed)).collect();
     let (mut rows, mut pace) = (Vec::with_capacity(partitions.len()), shard.pace());
     for ((partition, found), end) in partitions.iter().zip(found).zip(ends) {
         // If no record is as recent as the timestamp, use the end offset.
@@ -389,7 +393,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
         flag,
         value.as_deref(),
     );
-    if intent(request) == Intent::Rehearse {
+    if intent(request) == Intent::ValidateOnly {
         for row in &mut rows {
             pace.step().await;
             let from = From::At(Offset(row.to.0));
@@ -416,7 +420,7 @@ pub(super) async fn reset(request: &Request<'_>) -> ApiResult {
     if reset.plan.as_deref() != Some(plan.as_str()) {
         let message = "the group or the topic has changed since the plan was made";
         return Err(Problem::changed(message)
-            .hinting("repeat the request with ?plan, and send the returned `plan`"));
+            .with_hint("repeat the request with ?plan, and send the returned `plan`"));
     }
     let offsets = rows.iter();
     let offsets = offsets.map(|row| (row.topic.clone(), row.partition, row.to.0));

@@ -52,7 +52,8 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
             leaders,
             replicas,
             voter: voters.contains(&broker.id),
-            answers: broker.state != BrokerState::Fenced && !is_silent(&broker_reports, broker.id),
+            answers: broker.state != BrokerState::Fenced
+                && !is_unreachable(&broker_reports, broker.id),
             version: broker_reports
                 .now
                 .get(&broker.id)
@@ -66,7 +67,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
         }
     };
     let brokers: Vec<Broker> = cluster.brokers().map(broker).collect();
-    let own = brokers.iter().find(|broker| broker.id == shard.broker().0);
+    let local = brokers.iter().find(|broker| broker.id == shard.broker().0);
     let caller = request.caller();
     let moves = summary.moves.iter();
     let moves = moves.filter(|it| caller.can(Operation::Describe, Resource::topic(&it.topic)));
@@ -78,8 +79,8 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
         broker: shard.broker().0,
         controller: status.quorum.leader.map(|leader| leader.0),
         started_ms: clock::timestamp().0 - i64::try_from(uptime).unwrap_or(0),
-        kafka: own.and_then(|own| own.kafka.clone()),
-        quic: own.and_then(|own| own.address.clone()),
+        kafka: local.and_then(|local| local.kafka.clone()),
+        quic: local.and_then(|local| local.address.clone()),
         topics: cluster.topics().len(),
         partitions: cluster.partitions(),
         troubles: cluster_problems::all(request, &brokers, &summary, &findings).await,
@@ -95,21 +96,21 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
 }
 
 /// Returns a cluster member's named listeners. Their protocols are known only if it has responded.
-fn registered_listeners(broker: &cluster::Broker, about: Option<&AboutBroker>) -> Vec<Listener> {
+fn registered_listeners(broker: &cluster::Broker, info: Option<&AboutBroker>) -> Vec<Listener> {
     let endpoints = broker.endpoints.iter();
-    let named =
+    let named_endpoints =
         endpoints.filter(|it| ![QUIC_LISTENER, KAFKA_LISTENER].contains(&it.listener.as_str()));
     let listener = |endpoint: &cluster::Endpoint| Listener {
         // A listener with a reserved name is registered in lower case.
         name: endpoint.listener.to_ascii_uppercase(),
         address: address(&endpoint.host, endpoint.port),
-        protocol: about.and_then(|it| {
+        protocol: info.and_then(|it| {
             it.listener_protocols
                 .get(&endpoint.listener.to_ascii_uppercase())
                 .cloned()
         }),
     };
-    named.map(listener).collect()
+    named_endpoints.map(listener).collect()
 }
 
 /// Returns the named listeners of a standalone broker, which registers only the first one.
@@ -129,8 +130,8 @@ fn configured_listeners(shard: &Shard, broker: &cluster::Broker) -> Vec<Listener
         .endpoint(KAFKA_LISTENER)
         .map(|it| address(&it.host, it.port));
     let all = shard.config().kafka_listeners().into_iter();
-    let named = all.filter(|it| it.protocol != ListenerProtocol::Adaptive);
-    let listeners = named.map(|listener| Listener {
+    let named_listeners = all.filter(|it| it.protocol != ListenerProtocol::Adaptive);
+    let listeners = named_listeners.map(|listener| Listener {
         name: listener.name.to_string(),
         address: first.take().unwrap_or_else(|| advertised(&listener)),
         protocol: Some(listener.protocol.name().to_owned()),
@@ -165,9 +166,9 @@ const fn state(state: BrokerState) -> &'static str {
 
 /// Returns whether a broker is unreachable. A broker that runs a different release counts as
 /// reachable.
-fn is_silent(brokers: &Brokers, broker: BrokerId) -> bool {
+fn is_unreachable(brokers: &Brokers, broker: BrokerId) -> bool {
     let mut failed_brokers = brokers.failed_brokers.iter();
-    failed_brokers.any(|it| it.broker == broker && it.is_away)
+    failed_brokers.any(|it| it.broker == broker && it.is_unavailable)
 }
 
 /// Returns the throughput of the selected brokers since an earlier sample, or `None` if there is
@@ -179,11 +180,11 @@ fn rates(brokers: &Brokers, requested: impl Fn(BrokerId) -> bool) -> Option<Rate
     let pairs = brokers.now.iter().filter(|(id, _)| requested(**id));
     let pairs = pairs.filter_map(|(id, now)| Some((now, earlier.get(id)?)));
     let pairs: Vec<(&AboutBroker, &AboutBroker)> = pairs.collect();
-    let rate = |of: fn(&AboutBroker) -> u64| {
-        let rose = pairs
+    let rate = |counter: fn(&AboutBroker) -> u64| {
+        let deltas = pairs
             .iter()
-            .map(|(now, before)| of(now).saturating_sub(of(before)));
-        rose.sum::<u64>() as f64 / seconds
+            .map(|(now, before)| counter(now).saturating_sub(counter(before)));
+        deltas.sum::<u64>() as f64 / seconds
     };
     (!pairs.is_empty()).then(|| Rates {
         seconds,
@@ -197,22 +198,22 @@ fn rates(brokers: &Brokers, requested: impl Fn(BrokerId) -> bool) -> Option<Rate
 /// Returns the produce acknowledgement latency over all brokers since the earlier sample.
 fn acknowledged(brokers: &Brokers) -> Option<Acknowledged> {
     let (_, earlier) = brokers.earlier.as_ref()?;
-    let mut all = Counts::default();
+    let mut merged = Counts::default();
     for (id, now) in brokers.now.iter() {
         if let Some(before) = earlier.get(id) {
-            all.merge(&now.acknowledged.since(&before.acknowledged));
+            merged.merge(&now.acknowledged.since(&before.acknowledged));
         }
     }
-    (!all.is_empty()).then(|| Acknowledged {
-        p50_us: all.quantile(0.5) as f64 / 1e3,
-        p99_us: all.quantile(0.99) as f64 / 1e3,
+    (!merged.is_empty()).then(|| Acknowledged {
+        p50_us: merged.quantile(0.5) as f64 / 1e3,
+        p99_us: merged.quantile(0.99) as f64 / 1e3,
     })
 }
 
 /// Lists the brokers whose data is missing from a response.
 pub(super) fn missing(shard: &Shard, failed_brokers: &[FailedBroker]) -> Vec<Missing> {
     let cluster = shard.metadata().cluster();
-    let mut all: BTreeMap<BrokerId, Missing> = BTreeMap::new();
+    let mut by_broker: BTreeMap<BrokerId, Missing> = BTreeMap::new();
     for FailedBroker {
         broker,
         why: reason,
@@ -221,14 +222,14 @@ pub(super) fn missing(shard: &Shard, failed_brokers: &[FailedBroker]) -> Vec<Mis
     {
         let endpoint = cluster.broker(*broker);
         let endpoint = endpoint.and_then(|broker| broker.endpoint(QUIC_LISTENER));
-        all.entry(*broker).or_insert_with(|| Missing {
+        by_broker.entry(*broker).or_insert_with(|| Missing {
             broker: Some(broker.0),
             address: endpoint.map(|it| address(&it.host, it.port)),
             partitions: None,
             why: reason.clone(),
         });
     }
-    all.into_values().collect()
+    by_broker.into_values().collect()
 }
 
 /// `GET changes`: the recent changes on all brokers and the users who made them.
@@ -238,13 +239,13 @@ pub(super) async fn changes(request: &Request<'_>) -> ApiResult {
         &request.console.cluster_queries,
         request.caller(),
     );
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
-    let others = cluster_queries.others();
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
+    let others = cluster_queries.other_brokers();
     let (brokers, failed_brokers) = cluster_queries
         .call_all(&caller, others, &ClusterQuery::Changes)
         .await;
-    let own = (shard.broker(), shard.audit().recent_changes());
-    let responses = brokers.into_iter().chain([own]);
+    let local = (shard.broker(), shard.audit().recent_changes());
+    let responses = brokers.into_iter().chain([local]);
     let mut changes: Vec<_> = responses
         .flat_map(|(broker, changes): (_, Vec<Change>)| {
             let changes = changes.into_iter();
@@ -286,9 +287,10 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
     }
 
     let (queries, caller) = (&request.console.cluster_queries, request.caller());
-    let _turn = request.console.turn().await?;
+    let _permit = request.console.turn().await?;
     let mut disks = vec![disk::describe(request.shard, &caller).await?];
-    let pending = queries.call_all::<DiskUse>(&caller, queries.others(), &ClusterQuery::Disk);
+    let pending =
+        queries.call_all::<DiskUse>(&caller, queries.other_brokers(), &ClusterQuery::Disk);
     let (brokers, failed_brokers) = pending.await;
     disks.extend(brokers.into_iter().map(|(_, disk)| disk));
     disks.sort_by_key(|disk| disk.broker);
@@ -299,11 +301,11 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
 /// `GET settings`: the settings of one broker.
 pub(super) async fn settings(request: &Request<'_>) -> ApiResult {
     let (shard, caller) = (request.shard, request.caller());
-    caller.may(Operation::DescribeConfigs, Resource::CLUSTER)?;
+    caller.authorize(Operation::DescribeConfigs, Resource::CLUSTER)?;
     let broker = request.query.number("broker").map_err(Problem::query)?;
     let broker = broker.map_or(shard.broker(), BrokerId);
     let queries = &request.console.cluster_queries;
-    let others = queries.others();
+    let others = queries.other_brokers();
     let settings = if broker == shard.broker() {
         broker_settings::describe(shard, &caller).await?
     } else if others.contains(&broker) {

@@ -9,7 +9,7 @@ use millrace_console::health::{
     ClusterSnapshot, Coverage, Finding, Level, LongTransactions, Member, Subject,
 };
 use millrace_console::responses::{Broker, ClusterProblem, Severity};
-use millrace_console::summaries::{self, PartitionProblem, counted};
+use millrace_console::summaries::{self, PartitionProblem, pluralize};
 use millrace_controller::ControllerStatus;
 use millrace_operations::observe::{ClusterSummary, TopicFilter, UnhealthyTopic};
 use millrace_replication::cluster::{self, BrokerState, Operation};
@@ -25,7 +25,7 @@ use crate::http::console::Brokers;
 const MAX_PROBLEMS: usize = 50;
 
 /// Maximum topics, or logs of one broker, that are reported individually.
-const MAX_NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// Timeout for finding open transactions, which may read from a slow disk.
 const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,7 +52,7 @@ pub(super) fn findings(
     let reports = brokers
         .now
         .iter()
-        .map(|(id, it)| (*id, Ok(it.report(&may_describe, MAX_NAMED))));
+        .map(|(id, it)| (*id, Ok(it.report(&may_describe, MAX_LISTED))));
     let mut single_replicas = summary.single_replicas.clone();
     if let Some(single) = &mut single_replicas {
         single.examples.retain(|name| may_describe(name));
@@ -85,20 +85,20 @@ pub(super) async fn all(
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
     let (risks, faults): (Vec<_>, Vec<_>) =
         findings.iter().partition(|it| it.level >= Level::Warning);
-    let mut others: Vec<_> = faults.into_iter().filter_map(present).collect();
-    others.extend(of_topics(&summary.unhealthy, &may_describe));
+    let mut others: Vec<_> = faults.into_iter().filter_map(finding_to_problem).collect();
+    others.extend(topic_problems(&summary.unhealthy, &may_describe));
     let timeout = async {
         sleep(TRANSACTIONS_TIMEOUT).await;
         let text = "The check for hanging transactions timed out.".to_owned();
-        vec![about_transactions(Severity::Warn, text)]
+        vec![transaction_problem(Severity::Warn, text)]
     };
-    others.extend(or(of_transactions(request, brokers), timeout).await);
-    others.extend(risks.into_iter().filter_map(present));
+    others.extend(or(transaction_problems(request, brokers), timeout).await);
+    others.extend(risks.into_iter().filter_map(finding_to_problem));
     others.sort_by_key(|problem| problem.severity);
     let severity = others
         .first()
         .map_or(Severity::Warn, |worst| worst.severity);
-    let gone = brokers
+    let unreachable = brokers
         .iter()
         .filter(|broker| !broker.answers)
         .map(|broker| {
@@ -109,39 +109,39 @@ pub(super) async fn all(
                 ..cluster_problem(severity, text, "millctl cluster describe")
             }
         });
-    gone.chain(others).take(MAX_PROBLEMS).collect()
+    unreachable.chain(others).take(MAX_PROBLEMS).collect()
 }
 
 /// Adds a link and a command to a finding. Notes and unavailable brokers are listed separately.
-fn present(finding: &Finding) -> Option<ClusterProblem> {
+fn finding_to_problem(finding: &Finding) -> Option<ClusterProblem> {
     let severity = match finding.level {
         Level::Failure => Severity::Bad,
         Level::Degraded | Level::Warning => Severity::Warn,
         Level::Note => return None,
     };
-    let with = |command: &str| cluster_problem(severity, sentence(finding), command);
+    let with_command = |command: &str| cluster_problem(severity, sentence(finding), command);
     Some(match &finding.subject {
         Subject::Unavailable(_) => return None,
         Subject::Storage(_) => ClusterProblem {
             page: Some("disks"),
-            ..with("millctl storage status")
+            ..with_command("millctl storage status")
         },
-        Subject::Cluster => with("millctl cluster describe"),
+        Subject::Cluster => with_command("millctl cluster describe"),
         Subject::Broker(id) | Subject::OtherReplicas(id) => ClusterProblem {
             broker: Some(id.0),
-            ..with("millctl cluster health")
+            ..with_command("millctl cluster health")
         },
         Subject::Replica(id, topic) => ClusterProblem {
             topic: Some(topic.clone()),
             broker: Some(id.0),
-            ..with(&commands::describe_topic(topic))
+            ..with_command(&commands::describe_topic(topic))
         },
         Subject::SetAside(id) => ClusterProblem {
             broker: Some(id.0),
-            ..with("millctl log set-aside --help")
+            ..with_command("millctl log set-aside --help")
         },
-        Subject::Transactions => about_transactions(severity, sentence(finding)),
-        Subject::SingleReplicas(command) => with(command),
+        Subject::Transactions => transaction_problem(severity, sentence(finding)),
+        Subject::SingleReplicas(command) => with_command(command),
     })
 }
 
@@ -159,9 +159,12 @@ fn sentence(finding: &Finding) -> String {
     text
 }
 
-fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec<ClusterProblem> {
+fn topic_problems(
+    unhealthy: &[UnhealthyTopic],
+    may_describe: TopicFilter<'_>,
+) -> Vec<ClusterProblem> {
     use millrace_wire::Trouble::{Leaderless, UnderMinInSync, UnderReplicated};
-    let mut all = Vec::new();
+    let mut problems = Vec::new();
     for (kind, severity, problem) in [
         (Leaderless, Severity::Bad, PartitionProblem::Leaderless),
         (
@@ -176,16 +179,16 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
         ),
     ] {
         let topics: Vec<_> = unhealthy.iter().filter(|it| it.problem == kind).collect();
-        if topics.len() > MAX_NAMED || topics.iter().any(|it| !may_describe(&it.name)) {
-            let others = counted(topics.len() as u64 - 1, "other topic");
+        if topics.len() > MAX_LISTED || topics.iter().any(|it| !may_describe(&it.name)) {
+            let others = pluralize(topics.len() as u64 - 1, "other topic");
             let names = match may_describe(&topics[0].name) {
                 true => format!("{} and {others}", topics[0].name),
-                false => counted(topics.len() as u64, "topic"),
+                false => pluralize(topics.len() as u64, "topic"),
             };
             let count = topics.iter().map(|it| it.count).sum();
             let partitions = topics.iter().map(|it| it.partitions).sum();
             let text = summaries::partition_problem(&names, problem, count, partitions);
-            all.push(ClusterProblem {
+            problems.push(ClusterProblem {
                 page: Some("topics"),
                 ..cluster_problem(severity, text, "millctl cluster health")
             });
@@ -194,48 +197,48 @@ fn of_topics(unhealthy: &[UnhealthyTopic], may_describe: TopicFilter<'_>) -> Vec
         for topic in topics {
             let text =
                 summaries::partition_problem(&topic.name, problem, topic.count, topic.partitions);
-            all.push(ClusterProblem {
+            problems.push(ClusterProblem {
                 topic: Some(topic.name.to_string()),
                 ..cluster_problem(severity, text, commands::describe_topic(&topic.name))
             });
         }
     }
-    all
+    problems
 }
 
-async fn of_transactions(request: &Request<'_>, brokers: &[Broker]) -> Vec<ClusterProblem> {
-    let found = transactions::held_back(request).await;
-    let coverage = match found.is_truncated || !found.failed_brokers.is_empty() {
+async fn transaction_problems(request: &Request<'_>, brokers: &[Broker]) -> Vec<ClusterProblem> {
+    let report = transactions::blocked_partitions(request).await;
+    let coverage = match report.is_truncated || !report.failed_brokers.is_empty() {
         true => Coverage::Partial,
         false => Coverage::Complete,
     };
-    let mut all = Vec::new();
-    if let Some(long) = LongTransactions::among(found.entries, clock::timestamp().0) {
-        let producer = long.oldest().producer_id;
+    let mut problems = Vec::new();
+    if let Some(long_running) = LongTransactions::select(report.entries, clock::timestamp().0) {
+        let producer = long_running.oldest().producer_id;
         let ids = transactions::ids_of(request, vec![producer]).await;
-        all.extend(present(
-            &long.finding(ids.get(&producer).map(|it| &**it), coverage),
+        problems.extend(finding_to_problem(
+            &long_running.finding(ids.get(&producer).map(|it| &**it), coverage),
         ));
     }
     // An unavailable broker is reported already.
     let is_reported = |id| brokers.iter().any(|it| it.id == id && !it.answers);
-    let mut failed = found
+    let mut failed = report
         .failed_brokers
         .iter()
         .filter(|it| !is_reported(it.broker.0));
     if let Some(first) = failed.next() {
         let text = format!(
             "The check for hanging transactions failed on {}. Broker {}: {}.",
-            counted(1 + failed.count() as u64, "broker"),
+            pluralize(1 + failed.count() as u64, "broker"),
             first.broker,
             first.why
         );
-        all.push(about_transactions(Severity::Warn, text));
+        problems.push(transaction_problem(Severity::Warn, text));
     }
-    all
+    problems
 }
 
-fn about_transactions(severity: Severity, text: String) -> ClusterProblem {
+fn transaction_problem(severity: Severity, text: String) -> ClusterProblem {
     ClusterProblem {
         page: Some("transactions"),
         ..cluster_problem(severity, text, "millctl transactions hanging")

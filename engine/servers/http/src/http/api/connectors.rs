@@ -72,7 +72,7 @@ struct Task {
 pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
-        .may(Operation::Describe, Resource::CLUSTER)?;
+        .authorize(Operation::Describe, Resource::CLUSTER)?;
     let Some(url) = request.shard.config().connect_url.0.clone() else {
         return Ok(super::json(&json!({"configured": false, "connectors": []})));
     };
@@ -83,7 +83,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
             ErrorCode::UnknownServerError,
             message,
         )
-        .hinting("check the worker and console.connect.url")
+        .with_hint("check the worker and console.connect.url")
     })?;
     Ok(Reply::new(StatusCode::OK, "application/json", body))
 }

@@ -22,7 +22,7 @@ const MAX_CONCURRENCY: usize = 32;
 pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
-        .may(Operation::Describe, Resource::CLUSTER)?;
+        .authorize(Operation::Describe, Resource::CLUSTER)?;
     let seconds = request.query.number("seconds").map_err(Problem::query)?;
     let seconds = seconds.unwrap_or(DEFAULT_SECONDS);
     if !(1..=MAX_SECONDS).contains(&seconds) {
@@ -39,7 +39,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
 }
 
 async fn sample_all(request: &Request<'_>) -> Samples {
-    let mut brokers = request.console.cluster_queries.others();
+    let mut brokers = request.console.cluster_queries.other_brokers();
     brokers.push(request.shard.broker());
     let samples = brokers
         .into_iter()
@@ -56,7 +56,11 @@ async fn sample(request: &Request<'_>, broker: BrokerId) -> Result<BrokerSample,
         let page = request.console.cluster_queries.page(PATH, &|_| true).await;
         page.map_err(|error| error.to_string())?.text
     } else {
-        let text = request.console.cluster_queries.observed(broker, PATH).await;
+        let text = request
+            .console
+            .cluster_queries
+            .read_status(broker, PATH)
+            .await;
         text.map_err(|rejection| match rejection.code {
             ErrorCode::InvalidRequest => "it runs an older release".to_owned(),
             _ => rejection.message,

@@ -13,16 +13,16 @@ use millrace_model::{ErrorCode, LogId, Offset};
 use millrace_net::http::Reply;
 
 use super::problem::Problem;
-use super::records::place;
+use super::records::resolve_position;
 use super::{ApiResult, Request};
 use crate::http::console::Console;
 use crate::http::visitors::HttpClient;
 
 /// A content type that browsers download instead of rendering.
-const OCTETS: &str = "application/octet-stream";
+const OCTET_STREAM: &str = "application/octet-stream";
 
 /// Maximum bytes sent between two checks of the client's permissions.
-const CHUNK: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 struct Download {
     console: Rc<Console>,
@@ -41,8 +41,8 @@ pub(super) async fn value(
     partition: &str,
     offset: &str,
 ) -> ApiResult {
-    let (log, offset) = place(request, name, partition, offset)?;
-    let _turn = request.console.turn().await?;
+    let (log, offset) = resolve_position(request, name, partition, offset)?;
+    let _permit = request.console.turn().await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let Some((first, len)) = cluster_queries.value(&caller, log, offset, 0).await? else {
         let message = "the record is a tombstone and has no value";
@@ -61,7 +61,7 @@ pub(super) async fn value(
         unsent,
     };
     let range = request.http.header("range");
-    let reply = match range.and_then(|range| part(range, len)) {
+    let reply = match range.and_then(|range| resolve_range(range, len)) {
         None => download(0..len).into_reply(StatusCode::OK),
         Some(Ok(part)) => {
             let range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
@@ -85,7 +85,7 @@ impl Download {
             let chunk = download.next().await?;
             Some((chunk, download))
         });
-        let reply = Reply::streamed(OCTETS, chunks).with("content-length", len.to_string());
+        let reply = Reply::streamed(OCTET_STREAM, chunks).with("content-length", len.to_string());
         Reply { status, ..reply }
     }
 
@@ -103,7 +103,7 @@ impl Download {
             self.buffered = read.ok()??.0;
         }
         self.visitor.renew(&self.console, self.log.topic).ok()?;
-        let len = CHUNK.min(self.buffered.len()).min(self.unsent.len());
+        let len = CHUNK_BYTES.min(self.buffered.len()).min(self.unsent.len());
         self.unsent.start += len;
         (len > 0).then(|| self.buffered.split_to(len))
     }
@@ -111,7 +111,7 @@ impl Download {
 
 /// Resolves a `Range` header (RFC 9110) against a body of `len` bytes. Returns `None` if the header
 /// is not supported, and an error if the range is unsatisfiable.
-fn part(range: &str, len: usize) -> Option<Result<Range<usize>, ()>> {
+fn resolve_range(range: &str, len: usize) -> Option<Result<Range<usize>, ()>> {
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
     if last.contains(',') {
         return None;
@@ -148,7 +148,7 @@ mod tests {
             ("lines=1-2", None),
             ("bytes=a-b", None),
         ] {
-            assert_eq!(part(range, 100), expected, "{range}");
+            assert_eq!(resolve_range(range, 100), expected, "{range}");
         }
     }
 }

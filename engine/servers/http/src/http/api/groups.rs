@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use millrace_console::record::Long;
 use millrace_console::responses::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::summaries::{self, Worst};
-use millrace_console::verdict::{SAMPLES, Sample, Verdict, classify, speeds};
+use millrace_console::verdict::{SAMPLES, Sample, Verdict, classify, rates};
 use millrace_model::BrokerId;
 use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
@@ -28,24 +28,24 @@ use crate::http::visitors::HttpClient;
 const AGE: Duration = Duration::from_secs(2);
 
 /// Minimum interval between two stored lag samples of a partition.
-const APART_MS: i64 = 1_500;
+const MIN_SAMPLE_INTERVAL_MS: i64 = 1_500;
 
 /// Age at which a lag sample is discarded.
-const OLDEST_MS: i64 = 60_000;
+const MAX_SAMPLE_AGE_MS: i64 = 60_000;
 
 /// Maximum number of group partitions for which samples are stored.
-const MAX_KEPT: usize = 5_000;
+const MAX_SAMPLED_PARTITIONS: usize = 5_000;
 
 /// A group, topic and partition.
 type Key = (String, String, u32);
 
 /// The console's lag samples and cached list of groups.
 #[derive(Default)]
-pub(in crate::http) struct SeenGroups {
+pub(in crate::http) struct GroupCache {
     samples: RefCell<HashMap<Key, VecDeque<Sample>>>,
     /// The time at which outdated samples were last removed.
     swept_ms: Cell<i64>,
-    all: RefCell<Option<CachedGroups>>,
+    cached: RefCell<Option<CachedGroups>>,
 }
 
 /// The list of groups, cached for one client while the ACLs stay the same.
@@ -72,14 +72,14 @@ impl AllGroups {
     }
 }
 
-impl SeenGroups {
+impl GroupCache {
     /// Records a lag sample for a group's partition and returns the recent samples.
     fn sample_lag(&self, group: &str, partition: &PartitionProgress, now: i64) -> Vec<Sample> {
         let Some(stable_end) = partition.end else {
             return Vec::new();
         };
         let end = partition.log.map_or(stable_end.0, |log| log.end);
-        let waits = partition
+        let has_lag = partition
             .committed
             .is_some_and(|committed| committed.0 < end);
         let check = Sample {
@@ -88,7 +88,7 @@ impl SeenGroups {
             start: partition.log.map_or(0, |log| log.start),
             stable_end: stable_end.0,
             end,
-            behind_ms: match waits {
+            behind_ms: match has_lag {
                 true => partition
                     .next_at
                     .map(|created| now.saturating_sub(created.0).max(0)),
@@ -96,39 +96,48 @@ impl SeenGroups {
             },
         };
         let mut samples = self.samples.borrow_mut();
-        if samples.len() >= MAX_KEPT && (now - self.swept_ms.get()).abs() >= APART_MS {
+        if samples.len() >= MAX_SAMPLED_PARTITIONS
+            && (now - self.swept_ms.get()).abs() >= MIN_SAMPLE_INTERVAL_MS
+        {
             self.swept_ms.set(now);
-            samples.retain(|_, samples| samples.back().is_some_and(|it| now - it.at < OLDEST_MS));
+            samples.retain(|_, samples| {
+                samples
+                    .back()
+                    .is_some_and(|it| now - it.at < MAX_SAMPLE_AGE_MS)
+            });
         }
         let key = (
             group.to_owned(),
             partition.topic.clone(),
             partition.partition,
         );
-        if samples.len() >= MAX_KEPT && !samples.contains_key(&key) {
+        if samples.len() >= MAX_SAMPLED_PARTITIONS && !samples.contains_key(&key) {
             return vec![check];
         }
-        let kept = samples.entry(key).or_default();
-        kept.retain(|it| now - it.at < OLDEST_MS);
-        let mut all: Vec<Sample> = kept.iter().copied().collect();
-        if all.last().is_none_or(|last| now - last.at >= APART_MS) {
-            kept.push_back(check);
-            if kept.len() > SAMPLES {
-                kept.pop_front();
+        let stored = samples.entry(key).or_default();
+        stored.retain(|it| now - it.at < MAX_SAMPLE_AGE_MS);
+        let mut history: Vec<Sample> = stored.iter().copied().collect();
+        if history
+            .last()
+            .is_none_or(|last| now - last.at >= MIN_SAMPLE_INTERVAL_MS)
+        {
+            stored.push_back(check);
+            if stored.len() > SAMPLES {
+                stored.pop_front();
             }
         } else {
-            all.pop();
+            history.pop();
         }
-        all.push(check);
-        all.drain(..all.len().saturating_sub(SAMPLES));
-        all
+        history.push(check);
+        history.drain(..history.len().saturating_sub(SAMPLES));
+        history
     }
 }
 
 /// Returns all groups visible to the user, from the cache if it is fresh.
 pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Rejection> {
-    let seen = &request.console.groups;
-    if let Some(reported) = &*seen.all.borrow()
+    let cache = &request.console.groups;
+    if let Some(reported) = &*cache.cached.borrow()
         && reported.visitor.has_permissions_of(request.visitor)
         && millrace_runtime::elapsed(reported.since) < AGE
     {
@@ -139,28 +148,28 @@ pub(super) async fn all(request: &Request<'_>) -> Result<Rc<AllGroups>, Rejectio
         .cluster_queries
         .groups(&request.caller())
         .await?;
-    let all = Rc::new(AllGroups {
+    let all_groups = Rc::new(AllGroups {
         queues: queues::summaries(request, &groups.0).await,
         readings: groups.0,
         failed_brokers: groups.1,
     });
-    let outdated = seen.all.replace(Some(CachedGroups {
+    let outdated = cache.cached.replace(Some(CachedGroups {
         visitor: request.visitor.clone(),
         since: millrace_runtime::now(),
-        groups: Rc::clone(&all),
+        groups: Rc::clone(&all_groups),
     }));
     if let Some(outdated) = outdated {
         outdated.groups.discard();
     }
-    Ok(all)
+    Ok(all_groups)
 }
 
 /// Returns the groups that consume a topic or have committed offsets for it.
 pub(super) async fn of_topic(request: &Request<'_>, topic: &str) -> Result<Vec<String>, Rejection> {
-    let all = all(request).await?;
+    let all_groups = all(request).await?;
     let (mut names, mut pace) = (Vec::new(), request.shard.pace());
-    for reading in &all.readings {
-        let queue = all.queues.get(&reading.group);
+    for reading in &all_groups.readings {
+        let queue = all_groups.queues.get(&reading.group);
         if reading
             .places
             .iter()
@@ -182,7 +191,7 @@ pub(super) async fn read_by(
     partition: u32,
     offset: u64,
 ) -> Result<Vec<ReadBy>, Rejection> {
-    let all = all(request).await?;
+    let all_groups = all(request).await?;
     let read_by = |reading: &GroupSummary| {
         let mut partitions = reading.places.iter();
         let progress = partitions.find(|it| it.topic == topic && it.partition == partition)?;
@@ -196,22 +205,25 @@ pub(super) async fn read_by(
     Ok(request
         .shard
         .pace()
-        .filter_map(&all.readings, read_by)
+        .filter_map(&all_groups.readings, read_by)
         .await)
 }
 
 /// `GET groups`.
 pub(super) async fn list(request: &Request<'_>) -> ApiResult {
-    let all = all(request).await?;
-    let word = request.query.value("match").unwrap_or_default();
-    let (word, limit) = (word.to_lowercase(), request.limit()?);
+    let all_groups = all(request).await?;
+    let pattern = request.query.value("match").unwrap_or_default();
+    let (pattern, limit) = (pattern.to_lowercase(), request.limit()?);
     let now = clock::timestamp().0;
     let (mut rows, mut pace) = (Vec::new(), request.shard.pace());
-    for reading in &all.readings {
-        if word.is_empty() || reading.group.to_lowercase().contains(&word) {
+    for reading in &all_groups.readings {
+        if pattern.is_empty() || reading.group.to_lowercase().contains(&pattern) {
             let mut row = row(request, reading, now, &mut pace).await;
             if reading.kind == queues::SHARE {
-                let counts = all.queues.get(&reading.group).and_then(|it| it.counts);
+                let counts = all_groups
+                    .queues
+                    .get(&reading.group)
+                    .and_then(|it| it.counts);
                 (row.lag, row.verdict) = (
                     counts.map(|it| it.lag()),
                     queues::verdict(counts, reading.size),
@@ -229,15 +241,15 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         total,
         next: last.map(|last| last.group.clone()),
         groups: page,
-        missing: cluster::missing(request.shard, &all.failed_brokers),
+        missing: cluster::missing(request.shard, &all_groups.failed_brokers),
     }))
 }
 
 /// Sorts the rows worst first and returns the page after the group `after`, with the index of its
 /// first row.
 fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<Group>) {
-    let late = |row: &Group| Reverse((row.verdict, row.behind_ms, row.lag));
-    rows.sort_by(|a, b| (late(a), &a.group).cmp(&(late(b), &b.group)));
+    let sort_key = |row: &Group| Reverse((row.verdict, row.behind_ms, row.lag));
+    rows.sort_by(|a, b| (sort_key(a), &a.group).cmp(&(sort_key(b), &b.group)));
     let partition = after.and_then(|after| rows.iter().position(|row| row.group == after));
     let from = partition.map_or(0, |partition| partition + 1);
     (from, rows.into_iter().skip(from).take(limit).collect())
@@ -276,7 +288,7 @@ pub(super) fn name<'a>(request: &'a Request<'_>) -> Result<&'a str, Problem> {
 }
 
 /// `GET group`.
-pub(super) async fn one(request: &Request<'_>) -> ApiResult {
+pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
     let name = name(request)?;
     let cluster_queries = &request.console.cluster_queries;
     let (group, coordinator, failed_brokers) =
@@ -327,9 +339,9 @@ fn described(
         .map(|(progress, samples)| (classify(&samples, group.size > 0), samples, progress));
     let mut inspected: Vec<_> = inspected.collect();
     inspected.sort_by_key(|(verdict, samples, progress)| {
-        let behind = samples.last().and_then(|check| check.behind_ms);
+        let lag_ms = samples.last().and_then(|check| check.behind_ms);
         (
-            Reverse((*verdict, behind)),
+            Reverse((*verdict, lag_ms)),
             &progress.topic,
             progress.partition,
         )
@@ -339,7 +351,7 @@ fn described(
         partition: progress.partition,
         verdict: *verdict,
         behind_ms: samples.last().and_then(|check| check.behind_ms),
-        speeds: speeds(samples),
+        rates: rates(samples),
         transaction: progress
             .log
             .and_then(|log| transactions.get(&log.producer?))
@@ -357,8 +369,8 @@ fn described(
         .map(Sample::lag)
         .collect();
     if !unread.is_empty() {
-        let records = summaries::counted(unread.iter().sum(), "record");
-        let partitions = summaries::counted(unread.len() as u64, "partition");
+        let records = summaries::pluralize(unread.iter().sum(), "record");
+        let partitions = summaries::pluralize(unread.len() as u64, "partition");
         sentence += &format!(" The lag includes {records} in {partitions} not read yet.");
     }
     let offsets = inspected.iter().map(|(verdict, samples, progress)| {

@@ -15,7 +15,7 @@ use super::problem::Problem;
 use crate::http::locality::{self, is_address, without_port};
 
 /// The header required on mutating requests.
-const TOKEN: &str = "x-millrace";
+const CSRF_HEADER: &str = "x-millrace";
 
 /// Rejects requests that may come from a foreign page.
 pub(super) fn check(shard: &Shard, request: &HttpRequest) -> Result<(), Problem> {
@@ -29,7 +29,7 @@ pub(super) fn check(shard: &Shard, request: &HttpRequest) -> Result<(), Problem>
         let message = "a change requires the header `Content-Type: application/json`";
         return Err(rejected(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
-    if request.header(TOKEN) != Some("1") {
+    if request.header(CSRF_HEADER) != Some("1") {
         let message = "a change requires the header `X-Millrace: 1`";
         return Err(rejected(StatusCode::FORBIDDEN, message));
     }
@@ -57,14 +57,14 @@ pub(in crate::http) fn check_host(shard: &Shard, request: &HttpRequest) -> Resul
     let host = locality::host(request);
     let is_certified = || {
         let identity = shard.certificates().of_http();
-        request.is_encrypted && identity.is_some_and(|identity| identity.covers(host))
+        request.is_encrypted && identity.is_some_and(|identity| identity.matches_host(host))
     };
-    match is_address(host) || is_named(shard, host) || is_certified() {
+    match is_address(host) || is_known_host(shard, host) || is_certified() {
         true => Ok(()),
         false => {
             let message = format!("`{host}` is not a known name of this broker");
             let problem = rejected(StatusCode::MISDIRECTED_REQUEST, message);
-            Err(problem.hinting("if it is, start the broker with the name in `console.hosts`"))
+            Err(problem.with_hint("if it is, start the broker with the name in `console.hosts`"))
         }
     }
 }
@@ -86,10 +86,10 @@ fn is_own_origin(shard: &Shard, request: &HttpRequest) -> bool {
     request
         .header("host")
         .is_some_and(|host| host.eq_ignore_ascii_case(authority))
-        || is_named(shard, without_port(authority))
+        || is_known_host(shard, without_port(authority))
 }
 
-fn is_named(shard: &Shard, host: &str) -> bool {
+fn is_known_host(shard: &Shard, host: &str) -> bool {
     let config = shard.config();
     let mut names = config.http_hosts.0.iter();
     names.any(|name| name.eq_ignore_ascii_case(host))

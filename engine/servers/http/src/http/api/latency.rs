@@ -33,7 +33,7 @@ const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_CONCURRENCY: usize = 32;
 
 /// The window over which CPU usage is measured.
-const CORES: Duration = Duration::from_secs(2);
+const CPU_WINDOW: Duration = Duration::from_secs(2);
 
 /// The shortest latency window, computed from the console's samples. Brokers maintain the longer
 /// ones.
@@ -42,53 +42,56 @@ const TEN_SECONDS: Duration = Duration::from_secs(10);
 /// Requires the Describe permission on the cluster.
 fn check(request: &Request<'_>) -> Result<(), Problem> {
     let caller = request.caller();
-    caller.may(Operation::Describe, Resource::CLUSTER)?;
+    caller.authorize(Operation::Describe, Resource::CLUSTER)?;
     Ok(())
 }
 
 /// Fetches the diagnostic page at `path` from the broker in the `broker` parameter, or else from
 /// all brokers.
-async fn observed<T: DeserializeOwned>(
+async fn fetch_pages<T: DeserializeOwned>(
     request: &Request<'_>,
     path: &str,
 ) -> Result<(BTreeMap<BrokerId, T>, Vec<FailedBroker>), Problem> {
-    let (here, cluster_queries) = (request.shard.broker(), &request.console.cluster_queries);
-    let selected = selected(request)?;
+    let (local_id, cluster_queries) = (request.shard.broker(), &request.console.cluster_queries);
+    let selected = selected_brokers(request)?;
     let requested = |broker: &BrokerId| selected.contains(broker);
-    let others = cluster_queries.others().into_iter().filter(requested);
-    let calls =
-        others.map(|broker| async move { (broker, cluster_queries.observed(broker, path).await) });
-    let own = async {
-        match requested(&here) {
+    let others = cluster_queries
+        .other_brokers()
+        .into_iter()
+        .filter(requested);
+    let calls = others
+        .map(|broker| async move { (broker, cluster_queries.read_status(broker, path).await) });
+    let local = async {
+        match requested(&local_id) {
             true => Some(cluster_queries.page(path, &|_| true).await),
             false => None,
         }
     };
     // Some pages take a second to produce, so fetch them concurrently.
-    let (responses, own) = zip(join::all(calls, MAX_CONCURRENCY), own).await;
-    let (mut all, mut failed_brokers) = (BTreeMap::new(), Vec::new());
+    let (responses, local) = zip(join::all(calls, MAX_CONCURRENCY), local).await;
+    let (mut by_broker, mut failed_brokers) = (BTreeMap::new(), Vec::new());
     for (broker, responses) in responses {
         let responses = responses.map_err(|rejection| rejection.message);
         match responses.and_then(|text| serde_json::from_str(&text).map_err(|it| it.to_string())) {
-            Ok(responses) => drop(all.insert(broker, responses)),
+            Ok(responses) => drop(by_broker.insert(broker, responses)),
             Err(reason) => failed_brokers.push(FailedBroker {
                 broker,
                 why: reason,
-                is_away: false,
+                is_unavailable: false,
             }),
         }
     }
-    if let Some(responses) = own {
-        let text = responses.map(|shown| shown.text).map_err(problem)?;
+    if let Some(responses) = local {
+        let text = responses.map(|page| page.text).map_err(problem)?;
         let responses = serde_json::from_str(&text).expect("the broker can parse its own output");
-        all.insert(here, responses);
+        by_broker.insert(local_id, responses);
     }
-    Ok((all, failed_brokers))
+    Ok((by_broker, failed_brokers))
 }
 
-fn problem(unseen: PageError) -> Problem {
-    let message = unseen.to_string();
-    let (status, code) = match unseen {
+fn problem(error: PageError) -> Problem {
+    let message = error.to_string();
+    let (status, code) = match error {
         PageError::Shard(rejection) => return rejection.into(),
         PageError::Peer(_) => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -107,14 +110,14 @@ fn problem(unseen: PageError) -> Problem {
 }
 
 /// Returns the broker in the `broker` parameter, or else all brokers.
-fn selected(request: &Request<'_>) -> Result<Vec<BrokerId>, Problem> {
-    let mut all = request.console.cluster_queries.others();
-    all.push(request.shard.broker());
+fn selected_brokers(request: &Request<'_>) -> Result<Vec<BrokerId>, Problem> {
+    let mut brokers = request.console.cluster_queries.other_brokers();
+    brokers.push(request.shard.broker());
     match request.query.number("broker").map_err(Problem::query)? {
-        None => Ok(all),
-        Some(only) if all.contains(&BrokerId(only)) => Ok(vec![BrokerId(only)]),
-        Some(only) => {
-            let message = format!("there is no broker {only}");
+        None => Ok(brokers),
+        Some(id) if brokers.contains(&BrokerId(id)) => Ok(vec![BrokerId(id)]),
+        Some(id) => {
+            let message = format!("there is no broker {id}");
             let code = ErrorCode::BrokerNotAvailable;
             Err(Problem::new(StatusCode::NOT_FOUND, code, message))
         }
@@ -127,27 +130,29 @@ async fn documents(
     query: &str,
 ) -> Result<(BTreeMap<BrokerId, Document>, Vec<FailedBroker>), Problem> {
     let queries = &request.console.cluster_queries;
-    let calls = selected(request)?.into_iter().map(|broker| async move {
-        (
-            broker,
-            queries
-                .latencies(&format!("{query}&brokers={broker}"))
-                .await,
-        )
-    });
-    let (mut all, mut failed_brokers) = (BTreeMap::new(), Vec::new());
+    let calls = selected_brokers(request)?
+        .into_iter()
+        .map(|broker| async move {
+            (
+                broker,
+                queries
+                    .latencies(&format!("{query}&brokers={broker}"))
+                    .await,
+            )
+        });
+    let (mut by_broker, mut failed_brokers) = (BTreeMap::new(), Vec::new());
     for (broker, response) in join::all(calls, MAX_CONCURRENCY).await {
         match response {
-            Ok(document) => drop(all.insert(broker, document)),
+            Ok(document) => drop(by_broker.insert(broker, document)),
             Err(PageError::Peer(reason)) => failed_brokers.push(FailedBroker {
                 broker,
                 why: reason,
-                is_away: false,
+                is_unavailable: false,
             }),
             Err(error) => return Err(problem(error)),
         }
     }
-    Ok((all, failed_brokers))
+    Ok((by_broker, failed_brokers))
 }
 
 /// Fetches the latency documents of the selected brokers and merges them.
@@ -163,7 +168,7 @@ async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
     let items = documents.values().map(Document::buckets).sum();
     let merge = move || {
         let mut sum = Document::default();
-        documents.values().for_each(|one| sum.merge(one));
+        documents.values().for_each(|document| sum.merge(document));
         sum
     };
     offload(items, merge).await
@@ -173,11 +178,11 @@ async fn sum(documents: BTreeMap<BrokerId, Document>) -> Document {
 /// row.
 pub(super) async fn merge_from_brokers(request: &Request<'_>, path: &str, list: &str) -> ApiResult {
     check(request)?;
-    let (responses, failed_brokers) = observed::<Map<String, Value>>(request, path).await?;
-    let (mut whole, mut rows) = (Map::new(), Vec::new());
+    let (responses, failed_brokers) = fetch_pages::<Map<String, Value>>(request, path).await?;
+    let (mut merged, mut rows) = (Map::new(), Vec::new());
     for (broker, mut responses) in responses {
-        if let Some(Value::Array(own)) = responses.remove(list) {
-            rows.extend(own.into_iter().map(|mut row| {
+        if let Some(Value::Array(broker_rows)) = responses.remove(list) {
+            rows.extend(broker_rows.into_iter().map(|mut row| {
                 if let Some(peer) = row.get("broker").filter(|_| list == "connections").cloned() {
                     row["peer_broker"] = peer;
                 }
@@ -185,11 +190,11 @@ pub(super) async fn merge_from_brokers(request: &Request<'_>, path: &str, list: 
                 row
             }));
         }
-        let total = |all: &Map<_, Value>| all.get("total").and_then(Value::as_u64);
-        if let (Some(before), Some(more)) = (total(&whole), total(&responses)) {
-            responses.insert("total".to_owned(), (before + more).into());
+        let total = |object: &Map<_, Value>| object.get("total").and_then(Value::as_u64);
+        if let (Some(before), Some(additional)) = (total(&merged), total(&responses)) {
+            responses.insert("total".to_owned(), (before + additional).into());
         }
-        whole.extend(responses);
+        merged.extend(responses);
     }
     let caller = request.caller();
     let may_describe = |topic: &str| caller.can(Operation::Describe, Resource::topic(topic));
@@ -201,17 +206,17 @@ pub(super) async fn merge_from_brokers(request: &Request<'_>, path: &str, list: 
     };
     let mut rows = request.shard.pace().filter_map(rows, visible).await;
     // Order slow batches by latency across all brokers.
-    let slowness = |row: &Value| row["total_us"].as_f64().unwrap_or(0.0);
-    rows.sort_by(|one, other| slowness(other).total_cmp(&slowness(one)));
+    let total_us = |row: &Value| row["total_us"].as_f64().unwrap_or(0.0);
+    rows.sort_by(|one, other| total_us(other).total_cmp(&total_us(one)));
     // Each broker has named only itself.
-    whole.remove("brokers");
-    whole.insert(list.to_owned(), rows.into());
+    merged.remove("brokers");
+    merged.insert(list.to_owned(), rows.into());
     let missing = cluster::missing(request.shard, &failed_brokers);
     if !missing.is_empty() {
         let missing = serde_json::to_value(missing).expect("all map keys are strings");
-        whole.insert("missing".to_owned(), missing);
+        merged.insert("missing".to_owned(), missing);
     }
-    Ok(json(&whole))
+    Ok(json(&merged))
 }
 
 /// Returns each broker's activity over the last `window`, or since the oldest sample. Waits for a
@@ -228,24 +233,24 @@ async fn recent_activity(
         }
         let (now, at) = (Rc::new(now), millrace_runtime::now());
         let samples = match request.query.has("broker") {
-            true => &console.one_document,
+            true => &console.broker_documents,
             false => &console.documents,
         };
         if let Some((_, earlier)) = samples.compare(at, window, Rc::clone(&now)) {
-            let (mut passed, mut pace) = (BTreeMap::new(), request.shard.pace());
+            let (mut activity, mut pace) = (BTreeMap::new(), request.shard.pace());
             for (id, now) in now.iter() {
                 match earlier.get(id).filter(|earlier| now.continues(earlier)) {
-                    Some(earlier) => drop(passed.insert(*id, now.since(earlier))),
+                    Some(earlier) => drop(activity.insert(*id, now.since(earlier))),
                     None => failed_brokers.push(FailedBroker {
                         broker: *id,
                         why: format!("broker {id} has no earlier sample to compare with"),
-                        is_away: false,
+                        is_unavailable: false,
                     }),
                 }
                 pace.steps(now.buckets()).await;
             }
-            if !passed.is_empty() {
-                return Ok((passed, failed_brokers));
+            if !activity.is_empty() {
+                return Ok((activity, failed_brokers));
             }
         }
         sleep(FIRST_SAMPLE_INTERVAL).await;
@@ -263,8 +268,8 @@ pub(super) async fn latency(request: &Request<'_>) -> ApiResult {
     let (now, failed_brokers) = match (window, topic) {
         (_, Some(topic)) => document(request, &format!("format=json&topic={topic}")).await?,
         ("10s", None) => {
-            let (passed, failed_brokers) = recent_activity(request, TEN_SECONDS).await?;
-            (sum(passed).await, failed_brokers)
+            let (activity, failed_brokers) = recent_activity(request, TEN_SECONDS).await?;
+            (sum(activity).await, failed_brokers)
         }
         ("start" | "1m" | "5m" | "10m", None) => {
             document(request, &format!("format=json&window={window}")).await?
@@ -331,7 +336,7 @@ fn stage_latency(counts: &StageCounts) -> Option<StageLatency> {
     let us = |quantile| counts.latency.quantile(quantile) as f64 / 1e3;
     (!counts.latency.is_empty()).then(|| StageLatency {
         stage: counts.stage.clone(),
-        words: Stage::named(&counts.stage).map_or("", summaries::words),
+        words: Stage::from_name(&counts.stage).map_or("", summaries::describe_stage),
         count: counts.latency.count(),
         p10_us: us(0.1),
         p50_us: us(0.5),
@@ -346,10 +351,10 @@ fn stage_latency(counts: &StageCounts) -> Option<StageLatency> {
 pub(super) async fn history(request: &Request<'_>) -> ApiResult {
     check(request)?;
     let name = request.query.value("stage").unwrap_or(Stage::Total.name());
-    let stage =
-        Stage::named(name).ok_or_else(|| Problem::query(format!("there is no stage `{name}`")))?;
-    let brokers = match selected(request)?.as_slice() {
-        [only] => only.to_string(),
+    let stage = Stage::from_name(name)
+        .ok_or_else(|| Problem::query(format!("there is no stage `{name}`")))?;
+    let brokers = match selected_brokers(request)?.as_slice() {
+        [single] => single.to_string(),
         _ => "all".to_owned(),
     };
     let mut path = format!("/history?stage={}&brokers={brokers}", stage.name());
@@ -376,13 +381,13 @@ pub(super) async fn lag(request: &Request<'_>) -> ApiResult {
 /// `GET cores`.
 pub(super) async fn cores(request: &Request<'_>) -> ApiResult {
     check(request)?;
-    let (passed, failed_brokers) = recent_activity(request, CORES).await?;
-    let cores = passed.iter().flat_map(|(broker, passed)| {
-        let shards = passed.shards.iter();
-        shards.map(|shard| core(*broker, shard, passed.seconds))
+    let (activity, failed_brokers) = recent_activity(request, CPU_WINDOW).await?;
+    let cores = activity.iter().flat_map(|(broker, activity)| {
+        let shards = activity.shards.iter();
+        shards.map(|shard| core(*broker, shard, activity.seconds))
     });
     Ok(json(&CoresResponse {
-        seconds: passed.values().map(|it| it.seconds).fold(0.0, f64::max),
+        seconds: activity.values().map(|it| it.seconds).fold(0.0, f64::max),
         shards: cores.collect(),
         missing: cluster::missing(request.shard, &failed_brokers),
     }))
@@ -393,8 +398,8 @@ fn core(broker: BrokerId, shard: &ShardDocument, seconds: f64) -> Core {
     let gauge = |name: &str| shard.gauges.get(name).copied().unwrap_or(0);
     let seconds = seconds.max(f64::MIN_POSITIVE);
     let rate = |name| count(name) / seconds;
-    let percent = |part: f64, whole: f64| match whole > 0.0 {
-        true => (100.0 * part / whole).clamp(0.0, 100.0),
+    let percent = |part: f64, total: f64| match total > 0.0 {
+        true => (100.0 * part / total).clamp(0.0, 100.0),
         false => 0.0,
     };
     let time = ShardTime::new(shard, seconds);

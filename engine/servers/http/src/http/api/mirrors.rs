@@ -14,7 +14,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
 }
 
 /// `GET mirror`.
-pub(super) async fn one(request: &Request<'_>) -> ApiResult {
+pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
     let name = request.query.value("name").unwrap_or_default();
     let after = request.query.value("after").map(str::to_owned);
     send(request, name, MirrorAction::Status { after })

@@ -52,7 +52,7 @@ mod transactions;
 use std::rc::Rc;
 
 use hyper::StatusCode;
-use millrace_console::address::{Query, parts};
+use millrace_console::address::{Query, segments};
 use millrace_console::query;
 use millrace_console::responses::Understood;
 use millrace_model::ErrorCode;
@@ -65,7 +65,7 @@ use serde::de::DeserializeOwned;
 use super::console::Console;
 use super::visitors::HttpClient;
 pub(super) use connectors::ConnectWorker;
-pub(super) use groups::SeenGroups;
+pub(super) use groups::GroupCache;
 pub(super) use guards::{check_host, check_origin};
 pub(super) use problem::Problem;
 use routes::Endpoint;
@@ -122,8 +122,8 @@ pub(super) async fn handle_request(console: &Rc<Console>, http_request: HttpRequ
 async fn respond(console: &Rc<Console>, http_request: &HttpRequest) -> ApiResult {
     let shard = &console.shard;
     guards::check(shard, http_request)?;
-    let path = parts(&http_request.path[ROOT.len()..]);
-    let visitor = HttpClient::of(console, http_request).await?;
+    let path = segments(&http_request.path[ROOT.len()..]);
+    let visitor = HttpClient::identify(console, http_request).await?;
     let request = Request {
         console,
         shard,
@@ -135,7 +135,7 @@ async fn respond(console: &Rc<Console>, http_request: &HttpRequest) -> ApiResult
         "HEAD" => "GET",
         method => method,
     };
-    let endpoint = Endpoint::of(method, &path);
+    let endpoint = Endpoint::resolve(method, &path);
     if !endpoint.as_ref().is_ok_and(|it| it.is_public()) {
         visitor.check_login(shard)?;
         if method != "GET" {
@@ -151,9 +151,9 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         [1, 3, 4].map(|at: usize| path.get(at).map_or("", String::as_str));
     match endpoint {
         Endpoint::Session => Ok(session::describe(request)),
-        Endpoint::LogIn => session::begin(request).await,
+        Endpoint::LogIn => session::log_in(request).await,
         Endpoint::LogOut => Ok(session::end(request)),
-        Endpoint::Query => Ok(json(&understood(request))),
+        Endpoint::Query => Ok(json(&parse_query(request))),
         Endpoint::Cluster => cluster::respond(request).await,
         Endpoint::Doctor => doctor::respond(request).await,
         Endpoint::Access => access::respond(request).await,
@@ -165,29 +165,29 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
         Endpoint::Transactions => transactions::respond(request).await,
         Endpoint::Connectors => connectors::respond(request).await,
         Endpoint::Mirrors => mirrors::list(request).await,
-        Endpoint::Mirror => mirrors::one(request).await,
+        Endpoint::Mirror => mirrors::describe(request).await,
         Endpoint::Disks => cluster::disks(request).await,
         Endpoint::Settings => cluster::settings(request).await,
         Endpoint::Changes => cluster::changes(request).await,
         Endpoint::Topics => topics::list(request).await,
         Endpoint::CreateTopic => changes::create(request).await,
-        Endpoint::Topic => topics::one(request, topic).await,
+        Endpoint::Topic => topics::describe(request, topic).await,
         Endpoint::AlterTopic => changes::alter(request, topic).await,
         Endpoint::DeleteTopic => changes::delete(request, topic).await,
         Endpoint::Partitions => topics::partitions(request, topic).await,
         Endpoint::Records => records::list(request, topic).await,
         Endpoint::Produce => changes::produce(request, topic).await,
-        Endpoint::Record => records::one(request, topic, partition, offset).await,
+        Endpoint::Record => records::describe(request, topic, partition, offset).await,
         Endpoint::Value => download::value(request, topic, partition, offset).await,
         Endpoint::Timeline => timeline::respond(request, topic).await,
         Endpoint::Search => search::search(request, topic).await,
         Endpoint::Follow => search::follow(request, topic).await,
         Endpoint::Groups => groups::list(request).await,
-        Endpoint::Group => groups::one(request).await,
+        Endpoint::Group => groups::describe(request).await,
         Endpoint::DeleteGroup => changes::delete_group(request).await,
         Endpoint::ResetGroup => changes::reset(request).await,
         Endpoint::Queues => queues::list(request).await,
-        Endpoint::Queue => queues::one(request).await,
+        Endpoint::Queue => queues::describe(request).await,
         Endpoint::ResetQueue => queues::reset(request).await,
         Endpoint::DeadLetters => queues::dead_letters(request).await,
         Endpoint::Redrive => queues::redrive(request).await,
@@ -210,7 +210,7 @@ async fn dispatch(request: &Request<'_>, endpoint: Endpoint, path: &[String]) ->
 }
 
 /// Parses the search query and returns its terms or its syntax error.
-fn understood(request: &Request<'_>) -> Understood {
+fn parse_query(request: &Request<'_>) -> Understood {
     match query::Query::parse(request.query.value("q").unwrap_or_default()) {
         Ok(query) => Understood {
             terms: query.terms(),

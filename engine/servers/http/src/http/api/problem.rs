@@ -23,7 +23,7 @@ impl Problem {
         code: ErrorCode,
         message: impl Into<String>,
     ) -> Self {
-        let again = [
+        let retriable_statuses = [
             StatusCode::SERVICE_UNAVAILABLE,
             StatusCode::TOO_MANY_REQUESTS,
         ];
@@ -34,7 +34,7 @@ impl Problem {
                 code: code.name(),
                 message: message.into(),
                 hint: hint(code),
-                again: again.contains(&status),
+                again: retriable_statuses.contains(&status),
             },
         }
     }
@@ -49,12 +49,12 @@ impl Problem {
         Self::new(StatusCode::CONFLICT, ErrorCode::InvalidRequest, message)
     }
 
-    pub(in crate::http) fn hinting(mut self, hint: &'static str) -> Self {
+    pub(in crate::http) fn with_hint(mut self, hint: &'static str) -> Self {
         self.body.hint = Some(hint);
         self
     }
 
-    pub(in crate::http) fn challenging(mut self, challenge: &'static str) -> Self {
+    pub(in crate::http) fn with_challenge(mut self, challenge: &'static str) -> Self {
         self.challenge = Some(challenge);
         self
     }

@@ -31,7 +31,7 @@ pub(super) const SHARE: &str = "share";
 const MAX_CONCURRENCY: usize = 16;
 
 /// Maximum time that share groups add to a page that lists groups.
-const SUMMARY_TIME: Duration = Duration::from_secs(1);
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -50,11 +50,11 @@ struct ResetBody {
 
 /// `GET queues`.
 pub(super) async fn list(request: &Request<'_>) -> ApiResult {
-    let all = groups::all(request).await?;
+    let all_groups = groups::all(request).await?;
     let queues = request
         .shard
         .pace()
-        .filter_map(&all.readings, |it| {
+        .filter_map(&all_groups.readings, |it| {
             (it.kind == SHARE).then(|| (it.group.clone(), it.state.clone(), it.size))
         })
         .await;
@@ -81,7 +81,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
         "total": total,
         "queues": join::all(rows, MAX_CONCURRENCY).await,
         "next": page.get(limit).map(|_| &page[limit - 1].0),
-        "missing": cluster::missing(request.shard, &all.failed_brokers),
+        "missing": cluster::missing(request.shard, &all_groups.failed_brokers),
     })))
 }
 
@@ -91,7 +91,7 @@ pub(super) struct QueueSummary {
     pub(super) counts: Option<QueueCounts>,
 }
 
-/// Summarizes the share groups that can be counted within [`SUMMARY_TIME`].
+/// Summarizes the share groups that can be counted within [`SUMMARY_TIMEOUT`].
 pub(super) async fn summaries(
     request: &Request<'_>,
     groups: &[GroupSummary],
@@ -100,7 +100,7 @@ pub(super) async fn summaries(
     let queues = pace
         .filter_map(groups, |it| (it.kind == SHARE).then_some(&it.group))
         .await;
-    let each = queues.into_iter().map(async |group| {
+    let queries = queues.into_iter().map(async |group| {
         if let Ok(partitions) = queue_admin::describe(request.shard, &request.caller(), group).await
         {
             let counts = total(&partitions);
@@ -111,8 +111,8 @@ pub(super) async fn summaries(
         }
     });
     or(
-        async { drop(join::all(each, MAX_CONCURRENCY).await) },
-        sleep(SUMMARY_TIME),
+        async { drop(join::all(queries, MAX_CONCURRENCY).await) },
+        sleep(SUMMARY_TIMEOUT),
     )
     .await;
     summaries.take()
@@ -169,7 +169,7 @@ fn total(partitions: &[QueuePartition]) -> Option<QueueCounts> {
 }
 
 /// `GET queue`.
-pub(super) async fn one(request: &Request<'_>) -> ApiResult {
+pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
     let (name, shard, caller) = (groups::name(request)?, request.shard, request.caller());
     let (group, ..) = request.console.cluster_queries.group(&caller, name).await?;
     if group.kind != SHARE {
@@ -285,11 +285,11 @@ pub(super) async fn redrive(request: &Request<'_>) -> ApiResult {
     let mut redrive = cluster.plan_redrive(&caller, group).await?;
     (redrive.skip_unusable, redrive.until) = (skip_unusable, until);
     let result = match intent(request) {
-        Intent::Make => cluster.redrive(&caller, redrive).await?,
-        Intent::Rehearse => Redriven::default(),
+        Intent::Apply => cluster.redrive(&caller, redrive).await?,
+        Intent::ValidateOnly => Redriven::default(),
     };
     Ok(json(&json!({
-        "done": intent(request) == Intent::Make,
+        "done": intent(request) == Intent::Apply,
         "command": commands::redrive(group, skip_unusable),
         "sent": result.sent,
         "skipped": result.skipped,

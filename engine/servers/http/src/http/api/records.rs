@@ -56,7 +56,7 @@ pub(super) struct PartitionCursor {
     pub(super) is_end: bool,
     pub(super) is_touched: bool,
     /// Whether a search reads this partition before the others.
-    pub(super) comes_first: bool,
+    pub(super) has_priority: bool,
     /// The approximate timestamp of the next record when reading backward.
     pub(super) latest: i64,
     /// The fraction of the partition read so far, from 0 to 1.
@@ -67,16 +67,16 @@ pub(super) struct PartitionCursor {
 pub(super) struct ReadPlan {
     way: Direction,
     /// Start offsets by partition. Partitions not listed start at `others`.
-    places: Vec<(u32, Offset)>,
+    start_offsets: Vec<(u32, Offset)>,
     others: Option<From>,
 }
 
 impl ReadPlan {
     /// Starts all partitions from the same position.
-    pub(super) const fn everywhere(way: Direction, from: From) -> Self {
+    pub(super) const fn all_partitions(direction: Direction, from: From) -> Self {
         Self {
-            way,
-            places: Vec::new(),
+            way: direction,
+            start_offsets: Vec::new(),
             others: Some(from),
         }
     }
@@ -93,57 +93,59 @@ pub(super) fn readable(request: &Request<'_>, name: &str) -> Result<ClusterTopic
 /// `GET topics/NAME/records`.
 pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
     let topic = readable(request, name)?;
-    let course = course(request)?;
-    let only: Option<u32> = request.query.number("partition").map_err(Problem::query)?;
+    let plan = read_plan(request)?;
+    let partition_filter: Option<u32> =
+        request.query.number("partition").map_err(Problem::query)?;
     let query = query(request)?;
     let limit = request.limit()?;
-    let _turn = request.console.turn().await?;
-    let (mut heads, ends, missing) = begin(request, &topic, &course, only, &query).await?;
+    let _permit = request.console.turn().await?;
+    let (mut heads, ends, missing) =
+        open_cursors(request, &topic, &plan, partition_filter, &query).await?;
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
-    let (mut records, mut looked_at) = (Vec::new(), LookedAt::default());
+    let (mut records, mut scanned) = (Vec::new(), LookedAt::default());
     let (mut cost, mut undecoded) = (0, Undecoded::default());
     let started_at = millrace_runtime::now();
     while records.len() < limit && cost < MAX_RESPONSE_LEN {
         // A partition with nothing buffered may hold the next record, so read it first.
-        let unread = heads.iter().position(|head| match course.way {
+        let unread = heads.iter().position(|head| match plan.way {
             Direction::Forward => head.records.is_empty() && !head.is_end,
             Direction::Back => false,
         });
-        let Some(at) = unread.or_else(|| next_in_time_order(&heads, course.way)) else {
+        let Some(at) = unread.or_else(|| next_in_time_order(&heads, plan.way)) else {
             break;
         };
         if let Some(record) = heads[at].records.pop_front() {
             heads[at].latest = record.timestamp;
-            cost += record.cost();
+            cost += record.estimated_size();
             records.push(record);
             continue;
         }
-        if looked_at.bytes >= MAX_READ || millrace_runtime::elapsed(started_at) >= MAX_TIME {
+        if scanned.bytes >= MAX_READ || millrace_runtime::elapsed(started_at) >= MAX_TIME {
             break;
         }
         let requested = RecordRange {
-            way: course.way,
+            way: plan.way,
             from: heads[at].from,
             since: None,
             query: Arc::clone(&query),
             records: (2 * limit / heads.len()).max(MIN_READ_AHEAD).min(limit),
-            bytes: MAX_READ - looked_at.bytes,
+            bytes: MAX_READ - scanned.bytes,
             shown: LISTED_BYTES,
         };
-        let stretch = cluster_queries
+        let page = cluster_queries
             .read(&caller, heads[at].log, requested)
             .await?;
-        looked_at.records += stretch.looked_at.records;
-        looked_at.bytes += stretch.looked_at.bytes;
-        undecoded.add(&stretch.undecoded);
-        heads[at].take(stretch);
+        scanned.records += page.looked_at.records;
+        scanned.bytes += page.looked_at.bytes;
+        undecoded.add(&page.undecoded);
+        heads[at].take(page);
     }
     Ok(json(&Records {
         records,
-        next: cursor(&heads, course.way),
-        looked_at,
+        next: cursor(&heads, plan.way),
+        looked_at: scanned,
         undecoded,
-        held_back: held_back(&ends),
+        held_back: unstable_offsets(&ends),
         ends,
         isolation: "read_committed",
         missing,
@@ -151,35 +153,35 @@ pub(super) async fn list(request: &Request<'_>, name: &str) -> ApiResult {
 }
 
 /// Returns the number of offsets that cannot be read because of open transactions.
-pub(super) fn held_back(ends: &[Ends]) -> u64 {
-    let of = |ends: &Ends| {
+pub(super) fn unstable_offsets(ends: &[Ends]) -> u64 {
+    let unstable_count = |ends: &Ends| {
         ends.high_watermark
             .0
             .checked_sub(ends.last_stable_offset?.0)
     };
-    ends.iter().filter_map(of).sum()
+    ends.iter().filter_map(unstable_count).sum()
 }
 
 impl PartitionCursor {
-    pub(super) fn take(&mut self, stretch: RecordPage) {
-        self.from = From::At(stretch.next);
-        self.is_end = stretch.is_end;
+    pub(super) fn take(&mut self, page: RecordPage) {
+        self.from = From::At(page.next);
+        self.is_end = page.is_end;
         self.is_touched = true;
-        self.records = stretch.records;
-        self.latest = stretch.reached.map_or(self.latest, |reached| reached.0);
-        let whole = stretch.begun.0.saturating_sub(stretch.floor.0) as f64;
-        let left = stretch.next.0.saturating_sub(stretch.floor.0) as f64;
-        self.part = match self.is_end || whole == 0.0 {
+        self.records = page.records;
+        self.latest = page.reached.map_or(self.latest, |reached| reached.0);
+        let total = page.begun.0.saturating_sub(page.floor.0) as f64;
+        let remaining = page.next.0.saturating_sub(page.floor.0) as f64;
+        self.part = match self.is_end || total == 0.0 {
             true => 1.0,
             // Each read covers a fraction of what remained.
-            false => 1.0 - (1.0 - self.part) * left / whole,
+            false => 1.0 - (1.0 - self.part) * remaining / total,
         };
     }
 
     /// Returns the offset from which to resume after the records returned so far.
-    fn place(&self, way: Direction) -> Option<Offset> {
+    fn resume_offset(&self, direction: Direction) -> Option<Offset> {
         let next = self.records.front().map(|next| Offset(next.offset.0));
-        match (next, way, self.from) {
+        match (next, direction, self.from) {
             (Some(next), Direction::Forward, _) => Some(next),
             (Some(next), Direction::Back, _) => Some(next.plus(1)),
             (None, _, From::At(offset)) => Some(offset),
@@ -189,11 +191,11 @@ impl PartitionCursor {
 }
 
 /// Returns the index of the partition that holds the next record in time order.
-fn next_in_time_order(heads: &[PartitionCursor], way: Direction) -> Option<usize> {
+fn next_in_time_order(heads: &[PartitionCursor], direction: Direction) -> Option<usize> {
     let waiting = heads.iter().enumerate();
     let waiting = waiting.filter(|(_, head)| !head.records.is_empty() || !head.is_end);
     let time = |head: &PartitionCursor| head.records.front().map_or(head.latest, |it| it.timestamp);
-    let found = match way {
+    let found = match direction {
         Direction::Forward => waiting.min_by_key(|(_, head)| time(head)),
         Direction::Back => waiting.max_by_key(|(_, head)| time(head)),
     };
@@ -202,32 +204,34 @@ fn next_in_time_order(heads: &[PartitionCursor], way: Direction) -> Option<usize
 
 /// Returns the partitions to read, their start and end offsets, and the partitions that are left
 /// out or unavailable.
-pub(super) async fn begin(
+pub(super) async fn open_cursors(
     request: &Request<'_>,
     topic: &ClusterTopic,
-    course: &ReadPlan,
-    only: Option<u32>,
+    plan: &ReadPlan,
+    partition_filter: Option<u32>,
     query: &Query,
 ) -> Result<(Vec<PartitionCursor>, Vec<Ends>, Vec<Missing>), Problem> {
-    if let Some(only) = only
-        && only as usize >= topic.partitions.len()
+    if let Some(partition_filter) = partition_filter
+        && partition_filter as usize >= topic.partitions.len()
     {
         let message = format!("`{}` has {} partitions", topic.name, topic.partitions.len());
         let code = ErrorCode::UnknownTopicOrPartition;
         return Err(Problem::new(StatusCode::NOT_FOUND, code, message));
     }
-    let place = |log: &LogId| {
-        let mut places = course.places.iter();
-        let place = places.find(|(partition, _)| *partition == log.partition.0);
-        place.map(|(_, offset)| From::At(*offset)).or(course.others)
+    let start_offset = |log: &LogId| {
+        let mut start_offsets = plan.start_offsets.iter();
+        let start_offset = start_offsets.find(|(partition, _)| *partition == log.partition.0);
+        start_offset
+            .map(|(_, offset)| From::At(*offset))
+            .or(plan.others)
     };
-    let is_wanted = |log: &LogId| {
-        only.is_none_or(|only| only == log.partition.0)
+    let is_selected = |log: &LogId| {
+        partition_filter.is_none_or(|partition_filter| partition_filter == log.partition.0)
             && query.may_match_in(log.partition.0)
-            && place(log).is_some()
+            && start_offset(log).is_some()
     };
-    let requested: Vec<_> = topic.logs().filter(|(log, _)| is_wanted(log)).collect();
-    let mut left = requested.len().saturating_sub(MAX_OPENED);
+    let requested: Vec<_> = topic.logs().filter(|(log, _)| is_selected(log)).collect();
+    let mut remaining = requested.len().saturating_sub(MAX_OPENED);
     let (cluster_queries, caller) = (&request.console.cluster_queries, request.caller());
     let calls = requested.iter().take(MAX_OPENED).map(|(log, partition)| {
         let (leader, caller) = (partition.leader.or(partition.last_leader), &caller);
@@ -235,9 +239,9 @@ pub(super) async fn begin(
     });
     let (mut heads, mut ends) = (Vec::new(), Vec::new());
     let mut failed_brokers: BTreeMap<(Option<BrokerId>, String), u32> = BTreeMap::new();
-    for (log, leader, known) in join::all(calls, MAX_CONCURRENCY).await {
-        let known = match known {
-            Ok(known) => known,
+    for (log, leader, offsets) in join::all(calls, MAX_CONCURRENCY).await {
+        let offsets = match offsets {
+            Ok(offsets) => offsets,
             Err(rejection) => {
                 *failed_brokers
                     .entry((leader, rejection.message))
@@ -247,18 +251,18 @@ pub(super) async fn begin(
         };
         ends.push(Ends {
             partition: log.partition.0,
-            log_start: Long(known.log_start.0),
-            high_watermark: Long(known.high_watermark.0),
-            last_stable_offset: known.last_stable.map(|offset| Long(offset.0)),
+            log_start: Long(offsets.log_start.0),
+            high_watermark: Long(offsets.high_watermark.0),
+            last_stable_offset: offsets.last_stable.map(|offset| Long(offset.0)),
         });
         heads.push(PartitionCursor {
             log,
-            from: place(&log).expect("partitions without a position were filtered out"),
+            from: start_offset(&log).expect("partitions without a position were filtered out"),
             records: VecDeque::new(),
             is_end: false,
             is_touched: false,
-            comes_first: false,
-            latest: known.latest.0,
+            has_priority: false,
+            latest: offsets.latest.0,
             part: 0.0,
         });
     }
@@ -270,16 +274,16 @@ pub(super) async fn begin(
         why: reason,
     });
     let mut missing: Vec<Missing> = failed_brokers.collect();
-    if course.way == Direction::Forward && heads.len() > MAX_MERGED_PARTITIONS {
-        left += heads.len() - MAX_MERGED_PARTITIONS;
+    if plan.way == Direction::Forward && heads.len() > MAX_MERGED_PARTITIONS {
+        remaining += heads.len() - MAX_MERGED_PARTITIONS;
         heads.truncate(MAX_MERGED_PARTITIONS);
     }
-    if left > 0 {
+    if remaining > 0 {
         let reason = "too many partitions to read at once; select one with partition=";
         missing.push(Missing {
             broker: None,
             address: None,
-            partitions: u32::try_from(left).ok(),
+            partitions: u32::try_from(remaining).ok(),
             why: reason.to_owned(),
         });
     }
@@ -293,35 +297,35 @@ pub(super) fn query(request: &Request<'_>) -> Result<Arc<Query>, Problem> {
         .map_err(|fault| Problem::query(format!("letter {}: {}", fault.at + 1, fault.message)))
 }
 
-fn course(request: &Request<'_>) -> Result<ReadPlan, Problem> {
+fn read_plan(request: &Request<'_>) -> Result<ReadPlan, Problem> {
     if let Some(cursor) = request.query.value("cursor") {
         return parse_cursor(cursor).ok_or_else(|| {
             Problem::query("`cursor` must be the `next` value of an earlier response")
         });
     }
     match request.query.value("from").unwrap_or("newest") {
-        "newest" => Ok(ReadPlan::everywhere(Direction::Back, From::End)),
-        "oldest" => Ok(ReadPlan::everywhere(Direction::Forward, From::Start)),
+        "newest" => Ok(ReadPlan::all_partitions(Direction::Back, From::End)),
+        "oldest" => Ok(ReadPlan::all_partitions(Direction::Forward, From::Start)),
         from => match (from.strip_prefix('@'), from.split_once(':')) {
             (Some(text), _) => {
                 let time = time::parse(text, clock::timestamp().0).map_err(Problem::query)?;
                 let since = From::Since(Timestamp(time));
-                Ok(ReadPlan::everywhere(Direction::Forward, since))
+                Ok(ReadPlan::all_partitions(Direction::Forward, since))
             }
-            (None, Some(place)) => match (place.0.parse(), place.1.parse()) {
+            (None, Some(position)) => match (position.0.parse(), position.1.parse()) {
                 (Ok(partition), Ok(offset)) => Ok(ReadPlan {
                     way: Direction::Forward,
-                    places: vec![(partition, Offset(offset))],
+                    start_offsets: vec![(partition, Offset(offset))],
                     others: None,
                 }),
-                _ => Err(unknown_place(from)),
+                _ => Err(unknown_position(from)),
             },
-            _ => Err(unknown_place(from)),
+            _ => Err(unknown_position(from)),
         },
     }
 }
 
-fn unknown_place(from: &str) -> Problem {
+fn unknown_position(from: &str) -> Problem {
     Problem::query(format!(
         "`from` must be newest, oldest, @TIME or PARTITION:OFFSET, not `{from}`"
     ))
@@ -329,7 +333,7 @@ fn unknown_place(from: &str) -> Problem {
 
 /// Parses a cursor written by [`cursor`].
 pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
-    let (way, text) = match text.strip_prefix(FORWARD) {
+    let (direction, text) = match text.strip_prefix(FORWARD) {
         Some(text) => (Direction::Forward, text),
         None => (Direction::Back, text),
     };
@@ -337,23 +341,23 @@ pub(super) fn parse_cursor(text: &str) -> Option<ReadPlan> {
         Some(text) => (text.trim_end_matches(','), Some(From::End)),
         None => (text, None),
     };
-    let places = text
+    let start_offsets = text
         .split(',')
-        .filter(|place| !place.is_empty())
-        .map(|place| {
-            let (partition, offset) = place.split_once(':')?;
+        .filter(|entry| !entry.is_empty())
+        .map(|entry| {
+            let (partition, offset) = entry.split_once(':')?;
             Some((partition.parse().ok()?, Offset(offset.parse().ok()?)))
         });
     Some(ReadPlan {
-        way,
-        places: places.collect::<Option<_>>()?,
+        way: direction,
+        start_offsets: start_offsets.collect::<Option<_>>()?,
         others,
     })
 }
 
 /// Returns the cursor from which to resume, such as `3:91204117,0:17`. A trailing `*` covers
 /// partitions not started yet. Returns `None` if all records have been returned.
-pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String> {
+pub(super) fn cursor(heads: &[PartitionCursor], direction: Direction) -> Option<String> {
     if heads
         .iter()
         .all(|head| head.is_end && head.records.is_empty())
@@ -361,28 +365,29 @@ pub(super) fn cursor(heads: &[PartitionCursor], way: Direction) -> Option<String
         return None;
     }
     // With many partitions, list only those that have been read.
-    let is_named =
+    let is_listed =
         |head: &&PartitionCursor| heads.len() <= MAX_MERGED_PARTITIONS || head.is_touched;
-    let places = heads.iter().filter(is_named).filter_map(|head| {
-        let place = head.place(way)?;
+    let entries = heads.iter().filter(is_listed).filter_map(|head| {
+        let offset = head.resume_offset(direction)?;
         let is_exhausted = head.is_end && head.records.is_empty();
         // A partition read back to its start must stay listed, or it would be read again from the
         // end.
-        (!is_exhausted || way == Direction::Back).then(|| format!("{}:{place}", head.log.partition))
+        (!is_exhausted || direction == Direction::Back)
+            .then(|| format!("{}:{offset}", head.log.partition))
     });
-    let mut places: Vec<String> = places.collect();
-    if way == Direction::Back && heads.iter().any(|head| !head.is_touched) {
-        places.push("*".to_owned());
+    let mut entries: Vec<String> = entries.collect();
+    if direction == Direction::Back && heads.iter().any(|head| !head.is_touched) {
+        entries.push("*".to_owned());
     }
-    let places = places.join(",");
-    Some(match way {
-        Direction::Forward => format!("{FORWARD}{places}"),
-        Direction::Back => places,
+    let entries = entries.join(",");
+    Some(match direction {
+        Direction::Forward => format!("{FORWARD}{entries}"),
+        Direction::Back => entries,
     })
 }
 
 /// Resolves the topic, partition and offset of a request path to a log and an offset.
-pub(super) fn place(
+pub(super) fn resolve_position(
     request: &Request<'_>,
     name: &str,
     partition: &str,
@@ -415,35 +420,35 @@ pub(super) fn place(
 pub(super) async fn next_record(
     request: &Request<'_>,
     log: LogId,
-    way: Direction,
+    direction: Direction,
     from: From,
-    shown: usize,
+    max_shown_bytes: usize,
 ) -> Result<Option<Record>, Rejection> {
     let requested = RecordRange {
-        way,
+        way: direction,
         from,
         since: None,
         query: Arc::default(),
         records: 1,
         bytes: MAX_READ,
-        shown,
+        shown: max_shown_bytes,
     };
     let cluster_queries = &request.console.cluster_queries;
-    let stretch = cluster_queries
+    let page = cluster_queries
         .read(&request.caller(), log, requested)
         .await?;
-    Ok(stretch.records.into_iter().next())
+    Ok(page.records.into_iter().next())
 }
 
 /// `GET topics/NAME/records/P/OFFSET`.
-pub(super) async fn one(
+pub(super) async fn describe(
     request: &Request<'_>,
     name: &str,
     partition: &str,
     offset: &str,
 ) -> ApiResult {
-    let (log, offset) = place(request, name, partition, offset)?;
-    let _turn = request.console.turn().await?;
+    let (log, offset) = resolve_position(request, name, partition, offset)?;
+    let _permit = request.console.turn().await?;
     let found = next_record(
         request,
         log,
@@ -483,13 +488,16 @@ mod tests {
 
     #[test]
     fn a_pagination_cursor_round_trips() {
-        let course = parse_cursor("3:91204117,0:17,*").unwrap();
-        assert_eq!(course.places, [(3, Offset(91_204_117)), (0, Offset(17))]);
-        assert!(course.way == Direction::Back && course.others == Some(From::End));
-        let course = parse_cursor("f0:17").unwrap();
-        assert!(course.way == Direction::Forward && course.others.is_none());
-        for wrong in ["3", "a:1", "1:b", "f1:2;"] {
-            assert!(parse_cursor(wrong).is_none(), "{wrong}");
+        let plan = parse_cursor("3:91204117,0:17,*").unwrap();
+        assert_eq!(
+            plan.start_offsets,
+            [(3, Offset(91_204_117)), (0, Offset(17))]
+        );
+        assert!(plan.way == Direction::Back && plan.others == Some(From::End));
+        let plan = parse_cursor("f0:17").unwrap();
+        assert!(plan.way == Direction::Forward && plan.others.is_none());
+        for invalid in ["3", "a:1", "1:b", "f1:2;"] {
+            assert!(parse_cursor(invalid).is_none(), "{invalid}");
         }
     }
 }

@@ -45,7 +45,7 @@ fn start<T: DeserializeOwned>(
     backup::authorize(&request.caller())?;
     Ok(RestoreRequest::Start {
         target: target(body(request)?),
-        preview: intent(request) == Intent::Rehearse,
+        preview: intent(request) == Intent::ValidateOnly,
     })
 }
 

@@ -132,9 +132,13 @@ impl Endpoint {
     ///
     /// # Errors
     /// The path is unknown, or does not support the method.
-    pub(super) fn of(method: &str, path: &[String]) -> Result<Self, Problem> {
-        let at_path = || ROUTES.iter().filter(|(_, known, _)| matches(known, path));
-        if let Some((.., endpoint)) = at_path().find(|(known, ..)| *known == method) {
+    pub(super) fn resolve(method: &str, path: &[String]) -> Result<Self, Problem> {
+        let at_path = || {
+            ROUTES
+                .iter()
+                .filter(|(_, pattern, _)| matches(pattern, path))
+        };
+        if let Some((.., endpoint)) = at_path().find(|(pattern, ..)| *pattern == method) {
             return Ok(*endpoint);
         }
         let path = path.join("/");
@@ -166,5 +170,5 @@ pub(in crate::http) fn routes() -> impl Iterator<Item = String> {
 fn matches(pattern: &str, path: &[String]) -> bool {
     let mut pairs = pattern.split('/').zip(path);
     pattern.split('/').count() == path.len()
-        && pairs.all(|(known, segment)| known.starts_with('{') || known == segment)
+        && pairs.all(|(expected, segment)| expected.starts_with('{') || expected == segment)
 }

@@ -36,7 +36,8 @@ use serde::Serialize;
 
 use super::problem::Problem;
 use super::records::{
-    PartitionCursor, ReadPlan, begin, cursor, held_back, parse_cursor, query, readable,
+    PartitionCursor, ReadPlan, cursor, open_cursors, parse_cursor, query, readable,
+    unstable_offsets,
 };
 use super::{ApiResult, Request};
 use crate::http::console::Console;
@@ -52,7 +53,7 @@ const MAX_BYTES: u64 = 8 << 30;
 const MAX_TIME: Duration = Duration::from_secs(60);
 
 /// Bytes read before yielding to other work.
-const PIECE: u64 = 2 << 20;
+const CHUNK_BYTES: u64 = 2 << 20;
 
 /// Interval between progress events.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -61,44 +62,44 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum number of records per second sent by `follow`.
-const SHOWN: usize = 50;
+const MAX_RECORDS_PER_SECOND: usize = 50;
 
 /// Keep-alive interval. A connection that is idle for a minute is closed.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// State common to `search` and `follow`.
-struct Watch {
+struct StreamState {
     console: Rc<Console>,
     visitor: HttpClient,
     topic: TopicId,
-    heads: Vec<PartitionCursor>,
+    cursors: Vec<PartitionCursor>,
     query: Arc<Query>,
     missing: Vec<Missing>,
     held_back: u64,
     reported_at: Instant,
     /// The permit that limits the number of concurrent streams.
-    _turn: Permit,
+    _permit: Permit,
 }
 
 struct Search {
-    watch: Watch,
+    stream: StreamState,
     since: Option<Timestamp>,
     started_at: Instant,
     progress: Progress,
     undecoded: Undecoded,
     /// Events waiting to be sent.
     events: VecDeque<Bytes>,
-    is_over: bool,
+    is_finished: bool,
 }
 
 struct Follow {
-    watch: Watch,
+    stream: StreamState,
     reported: Following,
     is_first: bool,
     /// Number of records that the rate limit currently allows.
     allowance: f64,
     scanned: Instant,
-    is_over: bool,
+    is_finished: bool,
 }
 
 /// Formats a server-sent event. The JSON has no line breaks, so one `data` line suffices.
@@ -124,55 +125,60 @@ pub(super) async fn search(request: &Request<'_>, name: &str) -> ApiResult {
     // A reconnecting browser sends its last cursor.
     let cursor = request.http.header("last-event-id");
     let cursor = cursor.or_else(|| request.query.value("cursor"));
-    let course = match cursor {
+    let plan = match cursor {
         Some(cursor) => parse_cursor(cursor)
             .ok_or_else(|| Problem::query("`cursor` must come from an earlier search"))?,
-        None => ReadPlan::everywhere(Direction::Back, From::End),
+        None => ReadPlan::all_partitions(Direction::Back, From::End),
     };
     let search = Search {
-        watch: watch(request, name, &course).await?,
+        stream: open_stream(request, name, &plan).await?,
         since,
         started_at: millrace_runtime::now(),
         progress: Progress::default(),
         undecoded: Undecoded::default(),
         events: VecDeque::new(),
-        is_over: false,
+        is_finished: false,
     };
     let events = unfold(search, |mut search| async move {
-        let console = Rc::clone(&search.watch.console);
-        let event = console.counting(search.next()).await?;
+        let console = Rc::clone(&search.stream.console);
+        let event = console.track_cost(search.next()).await?;
         Some((event, search))
     });
     Ok(Reply::streamed("text/event-stream", events))
 }
 
-async fn watch(request: &Request<'_>, name: &str, course: &ReadPlan) -> Result<Watch, Problem> {
+async fn open_stream(
+    request: &Request<'_>,
+    name: &str,
+    plan: &ReadPlan,
+) -> Result<StreamState, Problem> {
     let topic = readable(request, name)?;
-    let only = request.query.number("partition").map_err(Problem::query)?;
+    let partition_filter = request.query.number("partition").map_err(Problem::query)?;
     let query = query(request)?;
-    let turn = request.console.long_turn().await?;
-    let (mut heads, ends, missing) = begin(request, &topic, course, only, &query).await?;
+    let permit = request.console.stream_permit().await?;
+    let (mut cursors, ends, missing) =
+        open_cursors(request, &topic, plan, partition_filter, &query).await?;
     if let Some(key) = query.key() {
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         let likely = likely_partitions(key.as_bytes(), count);
-        for head in &mut heads {
-            head.comes_first = likely.contains(&head.log.partition.0);
+        for head in &mut cursors {
+            head.has_priority = likely.contains(&head.log.partition.0);
         }
     }
-    Ok(Watch {
+    Ok(StreamState {
         console: Rc::clone(request.console),
         visitor: request.visitor.clone(),
         topic: topic.id,
-        heads,
+        cursors,
         query,
         missing,
-        held_back: held_back(&ends),
+        held_back: unstable_offsets(&ends),
         reported_at: millrace_runtime::now(),
-        _turn: turn,
+        _permit: permit,
     })
 }
 
-impl Watch {
+impl StreamState {
     fn renew(&mut self) -> Result<(), Problem> {
         self.visitor.renew(&self.console, self.topic)
     }
@@ -182,12 +188,12 @@ impl Search {
     /// Returns the next event, or `None` after the last.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            if self.is_over && self.events.is_empty() {
+            if self.is_finished && self.events.is_empty() {
                 return None;
             }
-            if let Err(problem) = self.watch.renew() {
+            if let Err(problem) = self.stream.renew() {
                 self.events.clear();
-                self.is_over = true;
+                self.is_finished = true;
                 return Some(event("error", None, &problem.body()));
             }
             if let Some(event) = self.events.pop_front() {
@@ -199,53 +205,53 @@ impl Search {
 
     /// Reads the next chunk, or ends the search if it is complete or has reached a limit.
     async fn advance(&mut self) {
-        let is_late = millrace_runtime::elapsed(self.started_at) >= MAX_TIME;
-        let over = match self.nearest() {
+        let is_timed_out = millrace_runtime::elapsed(self.started_at) >= MAX_TIME;
+        let end_reason = match self.next_partition() {
             None => Some("all"),
             Some(_) if self.progress.hits >= MAX_HITS => Some("hits"),
             Some(_) if self.progress.bytes >= MAX_BYTES => Some("bytes"),
-            Some(_) if is_late => Some("time"),
+            Some(_) if is_timed_out => Some("time"),
             Some(_) => None,
         };
-        let at = match (over, self.nearest()) {
+        let at = match (end_reason, self.next_partition()) {
             (None, Some(at)) => at,
             (reason, _) => return self.end(reason.unwrap_or("all")),
         };
-        let hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
-        let watch = &mut self.watch;
+        let remaining_hits = usize::try_from(MAX_HITS - self.progress.hits).unwrap_or(0);
+        let watch = &mut self.stream;
         let requested = RecordRange {
             way: Direction::Back,
-            from: watch.heads[at].from,
+            from: watch.cursors[at].from,
             since: self.since,
             query: Arc::clone(&watch.query),
-            records: hits,
-            bytes: PIECE,
+            records: remaining_hits,
+            bytes: CHUNK_BYTES,
             shown: LISTED_BYTES,
         };
         let shard = &watch.console.shard;
         let caller = watch.visitor.caller(shard);
         let cluster_queries = &watch.console.cluster_queries;
-        let mut stretch = match cluster_queries
-            .read(&caller, watch.heads[at].log, requested)
+        let mut page = match cluster_queries
+            .read(&caller, watch.cursors[at].log, requested)
             .await
         {
-            Ok(stretch) => stretch,
+            Ok(page) => page,
             Err(rejection) => {
                 self.events
                     .push_back(event("error", None, &Problem::from(rejection).body()));
-                self.is_over = true;
+                self.is_finished = true;
                 return;
             }
         };
-        self.progress.records += stretch.looked_at.records;
-        self.progress.bytes += stretch.looked_at.bytes;
-        self.undecoded.add(&stretch.undecoded);
-        self.progress.hits += stretch.records.len() as u64;
-        let read = usize::try_from(stretch.looked_at.bytes).unwrap_or(usize::MAX);
-        for hit in std::mem::take(&mut stretch.records) {
+        self.progress.records += page.looked_at.records;
+        self.progress.bytes += page.looked_at.bytes;
+        self.undecoded.add(&page.undecoded);
+        self.progress.hits += page.records.len() as u64;
+        let read = usize::try_from(page.looked_at.bytes).unwrap_or(usize::MAX);
+        for hit in std::mem::take(&mut page.records) {
             self.events.push_back(event("hit", None, &hit));
         }
-        watch.heads[at].take(stretch);
+        watch.cursors[at].take(page);
         shard.replicas().throttle_reader(read).await;
         if millrace_runtime::elapsed(watch.reported_at) >= PROGRESS_INTERVAL {
             watch.reported_at = millrace_runtime::now();
@@ -255,15 +261,15 @@ impl Search {
 
     /// Returns the partition with the newest unread records, preferring those likely to contain the
     /// key.
-    fn nearest(&self) -> Option<usize> {
-        let heads = self.watch.heads.iter().enumerate();
+    fn next_partition(&self) -> Option<usize> {
+        let heads = self.stream.cursors.iter().enumerate();
         let open = heads.filter(|(_, head)| !head.is_end);
-        let nearest = open.max_by_key(|(at, head)| (head.comes_first, head.latest, Reverse(*at)));
+        let nearest = open.max_by_key(|(at, head)| (head.has_priority, head.latest, Reverse(*at)));
         nearest.map(|(at, _)| at)
     }
 
     fn report_progress(&mut self) {
-        let heads = &self.watch.heads;
+        let heads = &self.stream.cursors;
         let open = heads.iter().filter(|head| !head.is_end);
         // For a partition not started yet, this is its newest timestamp.
         self.progress.back_to_ms = open.map(|head| head.latest).max();
@@ -276,13 +282,13 @@ impl Search {
 
     fn end(&mut self, reason: &'static str) {
         self.report_progress();
-        self.is_over = true;
+        self.is_finished = true;
         let end = SearchEnd {
             why: reason,
-            cursor: cursor(&self.watch.heads, Direction::Back).filter(|_| reason != "all"),
+            cursor: cursor(&self.stream.cursors, Direction::Back).filter(|_| reason != "all"),
             records: self.progress.records,
-            missing: std::mem::take(&mut self.watch.missing),
-            held_back: self.watch.held_back,
+            missing: std::mem::take(&mut self.stream.missing),
+            held_back: self.stream.held_back,
             undecoded: std::mem::take(&mut self.undecoded),
         };
         self.events.push_back(event("end", None, &end));
@@ -291,23 +297,23 @@ impl Search {
 
 /// `GET topics/NAME/follow`.
 pub(super) async fn follow(request: &Request<'_>, name: &str) -> ApiResult {
-    let course = match request.http.header("last-event-id") {
+    let plan = match request.http.header("last-event-id") {
         Some(cursor) => {
             parse_cursor(cursor).ok_or_else(|| Problem::query("invalid `Last-Event-ID`"))?
         }
-        None => ReadPlan::everywhere(Direction::Forward, From::End),
+        None => ReadPlan::all_partitions(Direction::Forward, From::End),
     };
     let follow = Follow {
-        watch: watch(request, name, &course).await?,
+        stream: open_stream(request, name, &plan).await?,
         reported: Following::default(),
         is_first: true,
-        allowance: SHOWN as f64,
+        allowance: MAX_RECORDS_PER_SECOND as f64,
         scanned: millrace_runtime::now(),
-        is_over: false,
+        is_finished: false,
     };
     let events = unfold(follow, |mut follow| async move {
-        let console = Rc::clone(&follow.watch.console);
-        let events = console.counting(follow.next()).await?;
+        let console = Rc::clone(&follow.stream.console);
+        let events = console.track_cost(follow.next()).await?;
         Some((events, follow))
     });
     Ok(Reply::streamed("text/event-stream", events))
@@ -318,7 +324,7 @@ impl Follow {
     /// `None` after the last.
     async fn next(&mut self) -> Option<Bytes> {
         const DENIED: [StatusCode; 2] = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN];
-        while !self.is_over {
+        while !self.is_finished {
             // The first poll responds immediately to show that the stream has started.
             let is_first = std::mem::take(&mut self.is_first);
             if !is_first {
@@ -326,66 +332,69 @@ impl Follow {
             }
             let mut events = Vec::new();
             match self.inspect().await {
-                Ok(found) => events.extend(found.iter().map(|record| event("hit", None, record))),
+                Ok(records) => {
+                    events.extend(records.iter().map(|record| event("hit", None, record)))
+                }
                 Err(problem) if DENIED.contains(&problem.status()) => {
-                    self.is_over = true;
+                    self.is_finished = true;
                     return Some(event("error", None, &problem.body()));
                 }
                 Err(problem) => events.push(event("error", None, &problem.body())),
             }
-            let since = millrace_runtime::elapsed(self.watch.reported_at);
+            let since = millrace_runtime::elapsed(self.stream.reported_at);
             if events.is_empty() && !is_first && since < KEEP_ALIVE_INTERVAL {
                 continue;
             }
-            self.watch.reported_at = millrace_runtime::now();
-            let place = cursor(&self.watch.heads, Direction::Forward);
-            events.push(event("progress", place.as_deref(), &self.reported));
+            self.stream.reported_at = millrace_runtime::now();
+            let resume_cursor = cursor(&self.stream.cursors, Direction::Forward);
+            events.push(event("progress", resume_cursor.as_deref(), &self.reported));
             return Some(events.concat().into());
         }
         None
     }
 
     async fn inspect(&mut self) -> Result<Vec<Record>, Problem> {
-        self.watch.renew()?;
-        let mut found = Vec::new();
+        self.stream.renew()?;
+        let mut records = Vec::new();
         let seconds = millrace_runtime::elapsed(self.scanned).as_secs_f64();
         self.scanned = millrace_runtime::now();
-        self.allowance = (self.allowance + seconds * SHOWN as f64).min(SHOWN as f64);
+        self.allowance = (self.allowance + seconds * MAX_RECORDS_PER_SECOND as f64)
+            .min(MAX_RECORDS_PER_SECOND as f64);
         let allowed = self.allowance as usize;
-        let watch = &mut self.watch;
+        let watch = &mut self.stream;
         let cluster_queries = &watch.console.cluster_queries;
         let caller = watch.visitor.caller(&watch.console.shard);
-        for head in &mut watch.heads {
+        for head in &mut watch.cursors {
             let requested = RecordRange {
                 way: Direction::Forward,
                 from: head.from,
                 since: None,
                 query: Arc::clone(&watch.query),
-                records: allowed.saturating_sub(found.len()).max(1),
-                bytes: PIECE,
+                records: allowed.saturating_sub(records.len()).max(1),
+                bytes: CHUNK_BYTES,
                 shown: LISTED_BYTES,
             };
-            let stretch = cluster_queries.read(&caller, head.log, requested).await?;
-            self.reported.records += stretch.next.0.saturating_sub(stretch.begun.0);
-            if !stretch.is_end {
+            let page = cluster_queries.read(&caller, head.log, requested).await?;
+            self.reported.records += page.next.0.saturating_sub(page.begun.0);
+            if !page.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.
                 let end = cluster_queries
                     .ends(&caller, head.log)
                     .await?
                     .high_watermark;
-                self.reported.records += end.0.saturating_sub(stretch.next.0);
+                self.reported.records += end.0.saturating_sub(page.next.0);
                 head.from = From::At(end);
             } else {
-                head.from = From::At(stretch.next);
+                head.from = From::At(page.next);
             }
             head.is_touched = true;
-            found.extend(stretch.records);
+            records.extend(page.records);
         }
         // The reads may have returned records that were written after a permission ended.
-        self.watch.renew()?;
-        found.truncate(allowed);
-        self.allowance -= found.len() as f64;
-        self.reported.shown += found.len() as u64;
-        Ok(found)
+        self.stream.renew()?;
+        records.truncate(allowed);
+        self.allowance -= records.len() as f64;
+        self.reported.shown += records.len() as u64;
+        Ok(records)
     }
 }

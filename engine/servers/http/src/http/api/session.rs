@@ -33,7 +33,7 @@ pub(super) fn check_may_change(request: &Request<'_>) -> Result<(), Problem> {
         None => Ok(()),
         Some(reason) => {
             let code = ErrorCode::ClusterAuthorizationFailed;
-            Err(Problem::new(StatusCode::FORBIDDEN, code, reason).hinting("log in"))
+            Err(Problem::new(StatusCode::FORBIDDEN, code, reason).with_hint("log in"))
         }
     }
 }
@@ -42,7 +42,7 @@ fn denial_reason(shard: &Shard, visitor: &HttpClient) -> Option<&'static str> {
     match visitor.login {
         Some(_) => None,
         None if is_restricted(shard) => Some("you must log in to make changes"),
-        None if visitor.is_near => None,
+        None if visitor.is_local => None,
         None => {
             Some("without authentication, changes are allowed only from the broker's own machine")
         }
@@ -55,12 +55,12 @@ pub(super) fn describe(request: &Request<'_>) -> Reply {
 }
 
 fn session(shard: &Shard, visitor: &HttpClient) -> Session {
-    let why_not = denial_reason(shard, visitor);
+    let denial = denial_reason(shard, visitor);
     let is_admitted = visitor.login.is_some() || !shard.access().requires_logins();
     Session {
         user: visitor.user().map(|user| user.name().to_owned()),
-        may_change: why_not.is_none(),
-        why_not: why_not.map(str::to_owned),
+        may_change: denial.is_none(),
+        why_not: denial.map(str::to_owned),
         logins: is_restricted(shard),
         tokens: shard.access().setup().has_issuer,
         sees_all: is_admitted
@@ -71,7 +71,7 @@ fn session(shard: &Shard, visitor: &HttpClient) -> Session {
 }
 
 /// `POST session`.
-pub(super) async fn begin(request: &Request<'_>) -> ApiResult {
+pub(super) async fn log_in(request: &Request<'_>) -> ApiResult {
     let (console, shard) = (request.console, request.shard);
     let form: LoginForm = body(request)?;
     let address = request.visitor.address;

@@ -16,52 +16,55 @@ const MAX_BARS: usize = 240;
 const MAX_PARTITIONS: usize = 64;
 
 /// Default time range.
-const USUAL_MS: i64 = 10 * 60_000;
+const DEFAULT_RANGE_MS: i64 = 10 * 60_000;
 
 pub(super) async fn respond(request: &Request<'_>, name: &str) -> ApiResult {
     let topic = readable(request, name)?;
     let now = clock::timestamp().0;
-    let moment = |name: &str| match request.query.value(name) {
+    let time_parameter = |name: &str| match request.query.value(name) {
         Some(text) => time::parse(text.trim_start_matches('@'), now).map(Some),
         None => Ok(None),
     };
-    let to = moment("to").map_err(Problem::query)?.unwrap_or(now);
-    let from = moment("from").map_err(Problem::query)?;
-    let from = from.unwrap_or(to.saturating_sub(USUAL_MS));
+    let to = time_parameter("to").map_err(Problem::query)?.unwrap_or(now);
+    let from = time_parameter("from").map_err(Problem::query)?;
+    let from = from.unwrap_or(to.saturating_sub(DEFAULT_RANGE_MS));
     let bars: Option<usize> = request.query.number("bars").map_err(Problem::query)?;
     let bars = bars.unwrap_or(BARS).clamp(1, MAX_BARS);
     let step = to.saturating_sub(from) / i64::try_from(bars).unwrap_or(1);
     if step <= 0 {
         return Err(Problem::query("`from` has to be earlier than `to`"));
     }
-    let only: Option<u32> = request.query.number("partition").map_err(Problem::query)?;
+    let partition_filter: Option<u32> =
+        request.query.number("partition").map_err(Problem::query)?;
     let logs = topic.logs().map(|(log, _)| log);
-    let logs = logs.filter(|log| only.is_none_or(|only| only == log.partition.0));
+    let logs = logs.filter(|log| {
+        partition_filter.is_none_or(|partition_filter| partition_filter == log.partition.0)
+    });
     let logs: Vec<_> = logs.collect();
-    let left = logs.len().saturating_sub(MAX_PARTITIONS);
+    let omitted = logs.len().saturating_sub(MAX_PARTITIONS);
     let logs = logs.into_iter().take(MAX_PARTITIONS).collect();
     // One more boundary than bars, for the end of the last bar.
     let times: Vec<i64> = (0..)
         .take(bars + 1)
         .map(|bar: i64| from + bar * step)
         .collect();
-    let _turn = request.console.turn().await?;
+    let _permit = request.console.turn().await?;
     let cluster_queries = &request.console.cluster_queries;
-    let (all, failed_brokers) = cluster_queries
+    let (timeline, failed_brokers) = cluster_queries
         .timeline(&request.caller(), logs, &times)
         .await;
     let mut records = vec![0; bars];
-    for offsets in all {
+    for offsets in timeline {
         for (bar, pair) in records.iter_mut().zip(offsets.windows(2)) {
             *bar += pair[1].saturating_sub(pair[0]);
         }
     }
     let mut missing = cluster::missing(request.shard, &failed_brokers);
-    if left > 0 {
+    if omitted > 0 {
         missing.push(Missing {
             broker: None,
             address: None,
-            partitions: u32::try_from(left).ok(),
+            partitions: u32::try_from(omitted).ok(),
             why: "too many partitions; select one with partition=".to_owned(),
         });
     }

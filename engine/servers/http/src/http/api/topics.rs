@@ -46,25 +46,25 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
     let rates = rates.await?;
     let mut weights = None;
     if order != Order::Name {
-        let all = HashMap::with_capacity_and_hasher(rates.of.len(), Default::default());
-        let weights = weights.insert(all);
-        let weigh = |(topic, (sum, rates)): (&_, &(figures::Sum, Option<[f64; 2]>))| {
+        let empty = HashMap::with_capacity_and_hasher(rates.of.len(), Default::default());
+        let weights = weights.insert(empty);
+        let weight_of = |(topic, (sum, rates)): (&_, &(figures::Sum, Option<[f64; 2]>))| {
             let weight = match order {
                 Order::Rate => rates.map_or(sum.taken.bytes, |[bytes, _]| bytes as u64),
                 _ => sum.bytes,
             };
             weights.insert(*topic, weight);
         };
-        request.shard.pace().for_each(&rates.of, weigh).await;
+        request.shard.pace().for_each(&rates.of, weight_of).await;
     }
     let requested = TopicFilter {
-        word: request.query.value("match").unwrap_or_default(),
+        term: request.query.value("match").unwrap_or_default(),
         after: request.query.value("after"),
         limit,
         weights: weights.as_ref(),
     };
     let page = listing::list(request.shard, &request.caller(), requested).await;
-    let damaged = damaged(request).await?;
+    let damaged = corrupt_topics(request).await?;
     let rows = page.topics.iter();
     let rows: Vec<Topic> = rows
         .map(|topic| row(request.shard, topic, &rates, &damaged))
@@ -80,7 +80,7 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
 }
 
 /// Returns the topics that have unreadable acknowledged records.
-async fn damaged(request: &Request<'_>) -> Result<HashSet<String>, Problem> {
+async fn corrupt_topics(request: &Request<'_>) -> Result<HashSet<String>, Problem> {
     let brokers = request.console.all_brokers(&request.caller()).await?;
     let problems = brokers.now.values().flat_map(|it| &it.troubles);
     let damaged = problems.filter(|it| ["damaged", "offline"].contains(&it.trouble.as_str()));
@@ -146,7 +146,7 @@ const fn state_of(problem: Option<Trouble>) -> &'static str {
 }
 
 /// `GET topics/NAME`.
-pub(super) async fn one(request: &Request<'_>, name: &str) -> ApiResult {
+pub(super) async fn describe(request: &Request<'_>, name: &str) -> ApiResult {
     let shard = request.shard;
     let topic = topics::describe(shard, &request.caller(), name)?;
     let configs = topic_settings::describe(shard, &request.caller(), &topic);
@@ -162,7 +162,7 @@ pub(super) async fn one(request: &Request<'_>, name: &str) -> ApiResult {
     let configs = configs.collect();
     let caller = request.caller();
     let rates = request.console.topic_rates(&caller, false).await?;
-    let damaged = damaged(request).await?;
+    let damaged = corrupt_topics(request).await?;
     Ok(json(&OneTopic {
         topic: row(shard, &topic, &rates, &damaged),
         configs,
@@ -210,7 +210,7 @@ pub(super) async fn partitions(request: &Request<'_>, name: &str) -> ApiResult {
         total,
         next: last.filter(|last| last + 1 < total),
         partitions: rows,
-        missing: led_by(
+        missing: failed_leaders(
             shard,
             page.iter().map(|(_, partition)| *partition),
             &failed_brokers,
@@ -228,11 +228,11 @@ fn missing_leaders<'a>(
     failed_brokers: &[FailedBroker],
 ) -> Vec<Missing> {
     let partitions = topics.flat_map(|topic| topic.partitions.iter().map(|it| &**it));
-    led_by(shard, partitions, failed_brokers)
+    failed_leaders(shard, partitions, failed_brokers)
 }
 
 /// Returns the brokers that did not respond and lead any of these partitions.
-fn led_by<'a>(
+fn failed_leaders<'a>(
     shard: &Shard,
     partitions: impl Iterator<Item = &'a PartitionState>,
     failed_brokers: &[FailedBroker],
@@ -240,14 +240,14 @@ fn led_by<'a>(
     if failed_brokers.is_empty() {
         return Vec::new();
     }
-    let mut leads: BTreeMap<BrokerId, u32> = BTreeMap::new();
+    let mut leader_counts: BTreeMap<BrokerId, u32> = BTreeMap::new();
     for leader in partitions.filter_map(|it| it.leader.or(it.last_leader)) {
-        *leads.entry(leader).or_default() += 1;
+        *leader_counts.entry(leader).or_default() += 1;
     }
     let mut missing = cluster::missing(shard, failed_brokers);
     missing.retain_mut(|missing| {
         let broker = missing.broker.map(BrokerId);
-        missing.partitions = broker.and_then(|broker| leads.get(&broker).copied());
+        missing.partitions = broker.and_then(|broker| leader_counts.get(&broker).copied());
         missing.partitions.is_some()
     });
     missing

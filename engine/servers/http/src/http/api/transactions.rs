@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::{ApiResult, Request, cluster, json};
 
 /// The page on which a broker lists its longest blocked partitions. Earlier releases have it too.
-const HELD_BACK: &str = "/held-back?format=json&limit=500";
+const BLOCKED_PARTITIONS_PATH: &str = "/held-back?format=json&limit=500";
 
 /// Maximum brokers queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
@@ -47,16 +47,16 @@ struct BlockedPartition {
 pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     request
         .caller()
-        .may(Operation::Describe, Resource::CLUSTER)?;
+        .authorize(Operation::Describe, Resource::CLUSTER)?;
     let limit = request.limit()?;
-    let HeldBack {
+    let BlockedPartitions {
         mut entries,
         mut failed_brokers,
         ..
-    } = held_back(request).await;
+    } = blocked_partitions(request).await;
     entries.truncate(limit);
     let ids = ids_of(request, entries.iter().map(|it| it.producer_id).collect()).await;
-    let (mut open, failed) = open(request, Vec::new()).await;
+    let (mut open, failed) = list_open(request, Vec::new()).await;
     failed_brokers.extend(failed);
     let oldest = offload(open.transactions.len(), move || {
         open.transactions.sort_by_key(|it| it.started_ms);
@@ -80,7 +80,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     }))
 }
 
-pub(super) struct HeldBack {
+pub(super) struct BlockedPartitions {
     pub(super) entries: Vec<HeldBackEntry>,
     pub(super) failed_brokers: Vec<FailedBroker>,
     /// Whether a broker has more blocked partitions than it listed.
@@ -88,12 +88,12 @@ pub(super) struct HeldBack {
 }
 
 /// Returns the blocked partitions of the topics that the caller may describe, oldest first.
-pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
+pub(super) async fn blocked_partitions(request: &Request<'_>) -> BlockedPartitions {
     let (shard, caller) = (request.shard, request.caller());
-    let mut brokers = request.console.cluster_queries.others();
+    let mut brokers = request.console.cluster_queries.other_brokers();
     brokers.push(shard.broker());
     let calls = brokers.into_iter().map(|broker| async move {
-        held_back_on(request, broker)
+        blocked_partitions_on(request, broker)
             .await
             .map_err(|reason| failed(broker, reason))
     });
@@ -117,23 +117,29 @@ pub(super) async fn held_back(request: &Request<'_>) -> HeldBack {
         entries.sort_by_key(|entry| entry.since_ms);
         entries
     });
-    HeldBack {
+    BlockedPartitions {
         entries: sorted.await,
         failed_brokers,
         is_truncated,
     }
 }
 
-async fn held_back_on(request: &Request<'_>, broker: BrokerId) -> Result<HeldBackDocument, String> {
+async fn blocked_partitions_on(
+    request: &Request<'_>,
+    broker: BrokerId,
+) -> Result<HeldBackDocument, String> {
     let text = if broker == request.shard.broker() {
         let page = request
             .console
             .cluster_queries
-            .page(HELD_BACK, &|_| true)
+            .page(BLOCKED_PARTITIONS_PATH, &|_| true)
             .await;
         page.map_err(|error| error.to_string())?.text
     } else {
-        let page = request.console.cluster_queries.observed(broker, HELD_BACK);
+        let page = request
+            .console
+            .cluster_queries
+            .read_status(broker, BLOCKED_PARTITIONS_PATH);
         page.await.map_err(|rejection| rejection.message)?
     };
     serde_json::from_str(&text).map_err(|error| error.to_string())
@@ -144,33 +150,40 @@ pub(super) async fn ids_of(request: &Request<'_>, producers: Vec<i64>) -> BTreeM
     if producers.is_empty() {
         return BTreeMap::new();
     }
-    let found = open(request, producers).await.0.transactions.into_iter();
-    found
+    let transactions = list_open(request, producers)
+        .await
+        .0
+        .transactions
+        .into_iter();
+    transactions
         .map(|it| (it.producer_id, it.transactional_id))
         .collect()
 }
 
-async fn open(request: &Request<'_>, producers: Vec<i64>) -> (OpenTransactions, Vec<FailedBroker>) {
+async fn list_open(
+    request: &Request<'_>,
+    producers: Vec<i64>,
+) -> (OpenTransactions, Vec<FailedBroker>) {
     let (queries, caller) = (&request.console.cluster_queries, request.caller());
-    let own = open_transactions::list(request.shard, &caller, &producers).await;
+    let local = open_transactions::list(request.shard, &caller, &producers).await;
     let query = ClusterQuery::Transactions(producers);
-    let pending = queries.call_all::<OpenTransactions>(&caller, queries.others(), &query);
+    let pending = queries.call_all::<OpenTransactions>(&caller, queries.other_brokers(), &query);
     let (responses, mut failed_brokers) = pending.await;
-    let mut all = own.unwrap_or_else(|rejection| {
+    let mut merged = local.unwrap_or_else(|rejection| {
         failed_brokers.push(failed(request.shard.broker(), rejection.message));
         OpenTransactions::default()
     });
-    for (_, more) in responses {
-        all.total += more.total;
-        all.transactions.extend(more.transactions);
+    for (_, remote) in responses {
+        merged.total += remote.total;
+        merged.transactions.extend(remote.transactions);
     }
-    (all, failed_brokers)
+    (merged, failed_brokers)
 }
 
 const fn failed(broker: BrokerId, reason: String) -> FailedBroker {
     FailedBroker {
         broker,
         why: reason,
-        is_away: false,
+        is_unavailable: false,
     }
 }

@@ -78,9 +78,9 @@ mod tests {
         };
         let mut outside = listener("OUTSIDE", ListenerProtocol::SaslSsl, "[::]:9094");
         outside.advertised = Some(("2001:db8::1".to_owned(), 443));
-        let inside = listener("INSIDE", ListenerProtocol::Plaintext, "0.0.0.0:9092");
+        let internal = listener("INSIDE", ListenerProtocol::Plaintext, "0.0.0.0:9092");
         assert_eq!(
-            of_listeners(&[inside, outside]).map(|layer| layer.value),
+            of_listeners(&[internal, outside]).map(|layer| layer.value),
             [
                 "INSIDE://0.0.0.0:9092,OUTSIDE://[::]:9094",
                 "OUTSIDE://[2001:db8::1]:443",

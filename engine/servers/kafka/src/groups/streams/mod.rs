@@ -19,7 +19,7 @@ use millrace_operations::operations::topics::{self, NewTopic, Placement};
 use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
-use super::{call_group, exists, failure, operations};
+use super::{call_group, failure, operations, partition_exists};
 use crate::context::RequestContext;
 use crate::distinct::distinct;
 
@@ -80,21 +80,21 @@ async fn create(
     context: &RequestContext,
     topic: &InternalTopic,
 ) -> Result<(), Rejection> {
-    if exists(shard, &topic.name, 0) {
+    if partition_exists(shard, &topic.name, 0) {
         return Ok(());
     }
-    context.admit_change(Intent::Make, i16::MIN)?;
+    context.admit_mutation(Intent::Apply, i16::MIN)?;
     let replication = usize::try_from(topic.replication_factor).ok();
     let new = NewTopic {
         name: topic.name.clone(),
-        placement: Placement::Counted {
+        placement: Placement::Automatic {
             partitions: Some(topic.partitions),
             replication: replication.filter(|factor| *factor > 0),
         },
         settings: topic.settings.clone(),
     };
-    match topics::create(shard, &context.caller(), new, Intent::Make).await {
-        Ok(created) => context.has_changed(Intent::Make, i16::MIN, created.partitions),
+    match topics::create(shard, &context.caller(), new, Intent::Apply).await {
+        Ok(created) => context.record_mutations(Intent::Apply, i16::MIN, created.partitions),
         Err(rejection) if rejection.code == ErrorCode::TopicAlreadyExists => {}
         Err(rejection) => return Err(rejection),
     }
@@ -111,7 +111,7 @@ pub(crate) async fn streams_group_describe(
     for group_id in distinct(request.group_ids, String::clone) {
         let group = group_id.clone();
         let entry = match call_group(shard, context, Request::DescribeStreams { group }).await {
-            Response::StreamsDescribed(group) => response::described(group),
+            Response::StreamsDescribed(group) => response::described_group(group),
             other => {
                 let Failure { code, message } = failure(other);
                 StreamsDescribedGroup {

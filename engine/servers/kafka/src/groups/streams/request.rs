@@ -120,6 +120,6 @@ fn internal_topics(topics: Vec<StreamsTopicInfo>) -> Converted<Vec<InternalTopic
     topics.collect()
 }
 
-fn pairs(all: Vec<StreamsKeyValue>) -> Vec<(String, String)> {
-    all.into_iter().map(|it| (it.key, it.value)).collect()
+fn pairs(entries: Vec<StreamsKeyValue>) -> Vec<(String, String)> {
+    entries.into_iter().map(|it| (it.key, it.value)).collect()
 }

@@ -18,8 +18,8 @@ pub(super) fn heartbeat(
     response: StreamsHeartbeatResponse,
 ) -> StreamsGroupHeartbeatResponse {
     let assigned = response.assignment.as_ref();
-    let endpoints = response.endpoints.map(|all| {
-        list(all, |(address, served)| StreamsEndpointToPartitions {
+    let endpoints = response.endpoints.map(|entries| {
+        list(entries, |(address, served)| StreamsEndpointToPartitions {
             user_endpoint: endpoint(address),
             active_partitions: partitions(served.active),
             standby_partitions: partitions(served.standby),
@@ -43,7 +43,7 @@ pub(super) fn heartbeat(
     }
 }
 
-pub(super) fn described(group: DescribedStreamsGroup) -> StreamsDescribedGroup {
+pub(super) fn described_group(group: DescribedStreamsGroup) -> StreamsDescribedGroup {
     StreamsDescribedGroup {
         group_state: group.state.name().to_owned(),
         group_epoch: group.epoch,
@@ -97,16 +97,18 @@ fn member(member: DescribedStreamsMember) -> StreamsDescribedMember {
 }
 
 fn tasks(tasks: &BTreeSet<Task>) -> Vec<StreamsTaskIds> {
-    list(Task::by_subtopology(tasks), |(id, all)| StreamsTaskIds {
-        subtopology_id: id.to_string(),
-        partitions: list(all, signed),
+    list(Task::by_subtopology(tasks), |(id, partitions)| {
+        StreamsTaskIds {
+            subtopology_id: id.to_string(),
+            partitions: list(partitions, signed),
+        }
     })
 }
 
 fn partitions(topics: PartitionsByTopic) -> Vec<StreamsTopicPartition> {
-    list(topics, |(topic, all)| StreamsTopicPartition {
+    list(topics, |(topic, indexes)| StreamsTopicPartition {
         topic,
-        partitions: list(all, signed),
+        partitions: list(indexes, signed),
     })
 }
 
@@ -114,14 +116,14 @@ fn endpoint(Endpoint { host, port }: Endpoint) -> StreamsEndpoint {
     StreamsEndpoint { host, port }
 }
 
-fn pairs(all: Vec<(String, String)>) -> Vec<StreamsKeyValue> {
-    list(all, |(key, value)| StreamsKeyValue { key, value })
+fn pairs(entries: Vec<(String, String)>) -> Vec<StreamsKeyValue> {
+    list(entries, |(key, value)| StreamsKeyValue { key, value })
 }
 
 fn signed(number: u32) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
-fn list<T, U>(all: impl IntoIterator<Item = T>, convert: impl FnMut(T) -> U) -> Vec<U> {
-    all.into_iter().map(convert).collect()
+fn list<T, U>(items: impl IntoIterator<Item = T>, convert: impl FnMut(T) -> U) -> Vec<U> {
+    items.into_iter().map(convert).collect()
 }

@@ -9,7 +9,7 @@ use super::super::throttle::Permission;
 use super::world::{Outcomes, World, run, until};
 
 /// Reconnects a follower that lacks `batches` of 300 KB, with a limit of one byte per second.
-async fn return_lacking(batches: u64, min_in_sync: u32) -> Rc<World> {
+async fn reconnect_lagging(batches: u64, min_in_sync: u32) -> Rc<World> {
     let world = World::new(2, min_in_sync).await;
     let leader = world.broker(1);
     leader.context.throttle.bound(NonZeroU64::new(1), None);
@@ -45,7 +45,7 @@ async fn rejoins(world: &World) {
 #[test]
 fn a_follower_that_lacks_many_bytes_is_throttled_until_the_limit_is_lifted() {
     run(|| async {
-        let world = return_lacking(9, 1).await;
+        let world = reconnect_lagging(9, 1).await;
         until("one batch is copied", || world.broker(2).end() > 0).await;
         assert!(is_throttled(&world));
         assert_eq!((world.broker(2).end(), world.in_sync()), (10, vec![1]));
@@ -57,7 +57,7 @@ fn a_follower_that_lacks_many_bytes_is_throttled_until_the_limit_is_lifted() {
 #[test]
 fn a_follower_that_lacks_few_bytes_is_not_throttled() {
     run(|| async {
-        let world = return_lacking(3, 1).await;
+        let world = reconnect_lagging(3, 1).await;
         rejoins(&world).await;
         assert!(!is_throttled(&world));
     });
@@ -66,7 +66,7 @@ fn a_follower_that_lacks_few_bytes_is_not_throttled() {
 #[test]
 fn a_follower_that_producers_need_is_not_throttled() {
     run(|| async {
-        let world = return_lacking(9, 2).await;
+        let world = reconnect_lagging(9, 2).await;
         rejoins(&world).await;
         assert!(!is_throttled(&world));
     });

@@ -12,13 +12,13 @@ const KEYS: u64 = 7;
 
 /// The numbers of batches that are appended before and while the follower is disconnected.
 const BEFORE: u64 = 500;
-const MEANWHILE: u64 = 2_000;
+const WHILE_OFFLINE: u64 = 2_000;
 
 /// A time at which all records are old enough to compact.
 const LATER: Timestamp = Timestamp(2_000_000);
 
-fn produce(broker: &Broker, outcomes: &Rc<Outcomes>, places: std::ops::Range<u64>) {
-    for slot in places {
+fn produce(broker: &Broker, outcomes: &Rc<Outcomes>, slots: std::ops::Range<u64>) {
+    for slot in slots {
         let key = format!("key {}", slot % KEYS);
         let record = (Some(&key[..]), "a value");
         let produced = broker.produce_keyed((outcomes, slot), Acks::All, record);
@@ -77,9 +77,9 @@ fn a_follower_resumes_inside_a_compacted_range() {
         until("the follower has it", || follower.end() == BEFORE * 10).await;
         world.lose(2);
 
-        let all = BEFORE + MEANWHILE;
-        produce(&leader, &outcomes, BEFORE..all);
-        until("all is acknowledged", || outcomes.len() == all as usize).await;
+        let total = BEFORE + WHILE_OFFLINE;
+        produce(&leader, &outcomes, BEFORE..total);
+        until("all is acknowledged", || outcomes.len() == total as usize).await;
         assert!(compact(&leader).await > BEFORE * 10);
         // A single empty frame spans the follower's end offset.
         let bytes = leader.bytes().await;
@@ -94,7 +94,7 @@ fn a_follower_resumes_inside_a_compacted_range() {
         assert_eq!(follower.end(), leader.end());
         assert_eq!(newest(&follower).await, expected);
         until("it knows what is committed", || {
-            follower.partition.high_watermark() == Offset(all * 10)
+            follower.partition.high_watermark() == Offset(total * 10)
         })
         .await;
         assert!(compact(&follower).await > 0);
@@ -104,8 +104,11 @@ fn a_follower_resumes_inside_a_compacted_range() {
         // differently.
         world.lose(1);
         until("broker 2 leads", || follower.partition.is_leader()).await;
-        produce(&follower, &outcomes, all..all + 10);
-        until("all is acknowledged", || outcomes.len() as u64 == all + 10).await;
+        produce(&follower, &outcomes, total..total + 10);
+        until("all is acknowledged", || {
+            outcomes.len() as u64 == total + 10
+        })
+        .await;
         world.reconnect(1);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(newest(&leader).await, newest(&follower).await);

@@ -45,14 +45,14 @@ async fn damage(world: &World, n: usize) {
 }
 
 /// Produces until both replicas are in sync again, and compares them.
-async fn comes_back(world: &World) {
+async fn await_rejoin(world: &World) {
     let outcomes = &Rc::default();
     let mut slot = BATCHES;
-    let is_back = || {
+    let has_rejoined = || {
         let damaged = |n| world.broker(n).partition.log().has_damage();
         world.in_sync() == [1, 2] && !damaged(1) && !damaged(2)
     };
-    while !is_back() {
+    while !has_rejoined() {
         slot += 1;
         for n in [1, 2] {
             // A broker that is not the leader rejects the batch.
@@ -82,18 +82,18 @@ fn a_follower_refetches_damaged_records() {
     run(|| async {
         let (world, _) = filled(2, 1).await;
         damage(&world, 2).await;
-        comes_back(&world).await;
+        await_rejoin(&world).await;
         assert_eq!(world.leader(), Some(1));
     });
 }
 
 #[test]
-fn a_damaged_leader_resigns_and_refetches_from_its_successor() {
+fn a_corrupt_leader_resigns_and_refetches_from_its_successor() {
     run(|| async {
         let (world, _) = filled(2, 1).await;
         damage(&world, 1).await;
         until("the other leads", || world.leader() == Some(2)).await;
-        comes_back(&world).await;
+        await_rejoin(&world).await;
     });
 }
 
@@ -108,12 +108,12 @@ fn the_last_isr_member_skips_no_record_of_an_eligible_replica() {
         assert_eq!(leader.partition.log().lost(), []);
         assert!(leader.partition.is_leader());
         world.reconnect(2);
-        comes_back(&world).await;
+        await_rejoin(&world).await;
     });
 }
 
 /// Broker 1 appends the batches from `first` on alone, and then leads in a new epoch.
-async fn leads_again_with_more(world: &World, outcomes: &Rc<Outcomes>, first: u64) {
+async fn append_and_reelect(world: &World, outcomes: &Rc<Outcomes>, first: u64) {
     let leader = world.broker(1);
     for slot in first..BATCHES {
         leader
@@ -128,7 +128,7 @@ async fn leads_again_with_more(world: &World, outcomes: &Rc<Outcomes>, first: u6
     world.lose(1);
     world.reconnect(1);
     until("it leads again", || {
-        leader.partition.leads_in() > Some(before)
+        leader.partition.leading_epoch() > Some(before)
     })
     .await;
 }
@@ -147,10 +147,10 @@ fn an_eligible_replica_ending_just_after_the_damage_takes_over() {
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("it is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(2);
-        leads_again_with_more(&world, &outcomes, 1).await;
+        append_and_reelect(&world, &outcomes, 1).await;
         damage(&world, 1).await;
         world.reconnect(2);
-        comes_back(&world).await;
+        await_rejoin(&world).await;
     });
 }
 
@@ -162,7 +162,7 @@ fn records_also_missing_on_the_eligible_replica_are_skipped() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         world.lose(2);
         let outcomes = Rc::<Outcomes>::default();
-        leads_again_with_more(&world, &outcomes, 0).await;
+        append_and_reelect(&world, &outcomes, 0).await;
         world.damage(1);
         world.reconnect(2);
         until("both are in sync", || world.in_sync() == [1, 2]).await;
@@ -186,14 +186,14 @@ fn a_retry_of_a_lost_batch_is_not_acknowledged() {
         }
         damage(&world, 1).await;
         until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
-        let (end, again) = (
+        let (end, retry) = (
             leader.end(),
             leader.produce_in_order((&outcomes, BATCHES), 0),
         );
-        let is_stored_again = again.is_ok() && leader.end() > end;
+        let is_duplicated = retry.is_ok() && leader.end() > end;
         assert!(
-            is_stored_again || again == Err(ErrorCode::OutOfOrderSequenceNumber),
-            "{again:?}"
+            is_duplicated || retry == Err(ErrorCode::OutOfOrderSequenceNumber),
+            "{retry:?}"
         );
     });
 }
@@ -255,7 +255,7 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
         assert!(!leader.partition.awaits_withdrawal());
         assert_eq!(leader.end(), BATCHES * 10);
         world.reconnect(2);
-        comes_back(&world).await;
+        await_rejoin(&world).await;
     });
 }
 
@@ -268,7 +268,7 @@ fn the_leader_skips_nothing_that_a_withdrawn_replica_still_has() {
         damage(&world, 1).await;
         world.reconnect(2);
         world.withdraw(&world.broker(2));
-        comes_back(&world).await;
+        await_rejoin(&world).await;
     });
 }
 

@@ -97,8 +97,8 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
         produce(&broker, (&outcomes, &mut slot), Acks::All).await;
         // This batch was in flight when the disk filled. A sequence gap would end the producer's
         // epoch.
-        let behind = broker.produce_in_order((&outcomes, 2), 2);
-        assert_eq!(behind, Err(ErrorCode::KafkaStorageError));
+        let following = broker.produce_in_order((&outcomes, 2), 2);
+        assert_eq!(following, Err(ErrorCode::KafkaStorageError));
         for (slot, n) in [(3, 1), (4, 2)] {
             broker.produce_in_order((&outcomes, slot), n).unwrap();
             until("it is stored", || {

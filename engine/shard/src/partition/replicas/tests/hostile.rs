@@ -76,11 +76,11 @@ fn an_unknown_peer_gets_no_stream() {
     run(|| async {
         let world = World::new(2, 1).await;
         let leader = leader(&world).await;
-        let elsewhere = ReplicaOpen {
+        let other_cluster = ReplicaOpen {
             cluster: ClusterId([4; 16]),
             ..open_as(2, 100)
         };
-        for open in [elsewhere, open_as(1, 100)] {
+        for open in [other_cluster, open_as(1, 100)] {
             let (_out, from) = world.stream_to(&leader, BrokerId(2), open);
             // Expect a rejection and then the end of the stream.
             assert!(from.recv_async().await.is_ok());
@@ -113,12 +113,12 @@ fn an_invalid_follower_position_is_rejected_and_ignored() {
             },
             ..subscribe(1, epoch, position(0, None))
         };
-        let later = LeaderEpoch(epoch.0 + 1);
+        let later_epoch = LeaderEpoch(epoch.0 + 1);
         let cases = [
-            subscribe(1, later, position(0, None)),
+            subscribe(1, later_epoch, position(0, None)),
             subscribe(2, epoch, position(u64::MAX, Some(epoch))),
             subscribe(3, epoch, position(u64::MAX, None)),
-            subscribe(4, epoch, position(5, Some(later))),
+            subscribe(4, epoch, position(5, Some(later_epoch))),
             unknown,
         ];
         // A broker that has a plausible epoch but no replica.
@@ -134,13 +134,13 @@ fn an_invalid_follower_position_is_rejected_and_ignored() {
         // Report progress beyond the log end.
         let broker_epoch = 10_000;
         let (out, from) = world.stream_to(&leader, BrokerId(2), open_as(2, broker_epoch));
-        let whole = subscribe(9, epoch, position(10, Some(epoch)));
-        out.send_async(bytes(&whole)).await.unwrap();
-        let beyond = FollowerRecord {
+        let caught_up = subscribe(9, epoch, position(10, Some(epoch)));
+        out.send_async(bytes(&caught_up)).await.unwrap();
+        let beyond_end = FollowerRecord {
             body: FollowerBody::Progress(Offset(1 << 40)),
-            ..whole
+            ..caught_up
         };
-        out.send_async(bytes(&beyond)).await.unwrap();
+        out.send_async(bytes(&beyond_end)).await.unwrap();
         rejected(&from).await;
         assert!(leader.partition.high_watermark() <= Offset(10));
     });
@@ -201,7 +201,7 @@ fn repeated_subscriptions_queue_one_message_per_partition() {
 }
 
 /// Returns invalid leader messages, each with its payload.
-fn lies(frames: &[u8]) -> Vec<(LeaderBody, Vec<u8>)> {
+fn invalid_messages(frames: &[u8]) -> Vec<(LeaderBody, Vec<u8>)> {
     let mark = |end| ReplicaMark {
         high_watermark: Offset(end),
         log_start: Offset(0),
@@ -259,11 +259,11 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
         let follower = world.broker(2);
         until("the follower has it", || follower.end() == 10).await;
         let frames = first.bytes().await;
-        let (liar, receiver) = flume::bounded(8);
-        *world.liar.borrow_mut() = Some(liar);
+        let (fake_leader, receiver) = flume::bounded(8);
+        *world.fake_leader.borrow_mut() = Some(fake_leader);
         world.lose(2);
         world.reconnect(2);
-        for (body, behind) in lies(&frames) {
+        for (body, payload) in invalid_messages(&frames) {
             let (out, from) = receiver.recv_async().await.unwrap();
             let hello = ReplicaOpened {
                 broker: BrokerId(1),
@@ -286,7 +286,7 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
                 body,
             }
             .put(&mut bytes);
-            bytes.extend_from_slice(&behind);
+            bytes.extend_from_slice(&payload);
             out.send_async(bytes.freeze()).await.unwrap();
             // The follower ends the stream or session and resubscribes. If the leader leaves
             // meanwhile, the stream is lost.
@@ -298,14 +298,14 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
                 "{body:?}"
             );
         }
-        *world.liar.borrow_mut() = None;
+        *world.fake_leader.borrow_mut() = None;
         drop(receiver);
         let outcomes = Rc::<Outcomes>::default();
         first.produce((&outcomes, 1), Acks::All, "two").unwrap();
         until("both have all", || {
             [&first, &follower]
                 .iter()
-                .all(|one| one.partition.high_watermark() == Offset(20))
+                .all(|broker| broker.partition.high_watermark() == Offset(20))
         })
         .await;
         assert!(first.bytes().await == follower.bytes().await);

@@ -12,11 +12,11 @@ use millrace_replication::partition::Acks;
 use super::world::{BUDGET, Outcomes, World, run, until};
 
 /// Waits until all replicas have the same log and high watermark.
-async fn same(world: &World, brokers: &[usize], end: u64) {
+async fn await_convergence(world: &World, brokers: &[usize], end: u64) {
     for n in brokers.iter().copied() {
         let broker = world.broker(n);
-        let what = format!("broker {n} has all of {end}");
-        until(&what, || {
+        let description = format!("broker {n} has all of {end}");
+        until(&description, || {
             broker.partition.high_watermark() == Offset(end) && broker.end() == end
         })
         .await;
@@ -43,7 +43,7 @@ fn appends_are_acknowledged_after_full_replication() {
         assert_eq!(outcomes.len(), 0, "nobody has anything yet");
         until("all is acknowledged", || outcomes.len() == 200).await;
         assert!((0..200).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
-        same(&world, &[1, 2, 3], 2000).await;
+        await_convergence(&world, &[1, 2, 3], 2000).await;
         assert_eq!(world.in_sync(), [1, 2, 3]);
         for n in 1..=3 {
             assert_eq!(world.broker(n).context.budget.used(), 0, "broker {n}");
@@ -102,7 +102,7 @@ fn a_follower_removes_nothing_that_its_leader_has() {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
         until("all is acknowledged", || outcomes.len() == 1_000).await;
-        same(&world, &[1, 2], 10_000).await;
+        await_convergence(&world, &[1, 2], 10_000).await;
         let log = follower.partition.log();
         assert!(log.stats().segments > 2, "there is something to remove");
         let settings = TopicSettings {
@@ -175,7 +175,7 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
         .await;
         let result = outcomes.of(last + DIVERGENT_BATCHES);
         assert_eq!(result, Some(ErrorCode::NotLeaderOrFollower));
-        same(&world, &[2, 1, 3], 300).await;
+        await_convergence(&world, &[2, 1, 3], 300).await;
         until("broker 1 is in sync again", || world.in_sync() == [1, 2, 3]).await;
         assert_eq!(first.context.budget.used(), 0);
     });
@@ -191,9 +191,9 @@ fn a_readded_replica_is_distinct_from_its_predecessor() {
         for slot in 0..10 {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
-        same(&world, &[1, 2], 100).await;
+        await_convergence(&world, &[1, 2], 100).await;
         world.empty(2).await;
-        same(&world, &[1, 2], 100).await;
+        await_convergence(&world, &[1, 2], 100).await;
     });
 }
 
@@ -207,15 +207,15 @@ fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
         world.lose(2);
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
         until("the leader is alone in sync", || world.in_sync() == [1]).await;
-        world.losing.set(2);
+        world.proposals_to_drop.set(2);
         world.reconnect(2);
-        until("it is proposed", || world.losing.get() < 2).await;
+        until("it is proposed", || world.proposals_to_drop.get() < 2).await;
         world.lose(2);
         leader.produce((&outcomes, 1), Acks::All, "one").unwrap();
         until("all is acknowledged", || outcomes.len() == 2).await;
         assert!((0..2).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
         world.reconnect(2);
-        same(&world, &[1, 2], 20).await;
+        await_convergence(&world, &[1, 2], 20).await;
         until("both are in sync", || world.in_sync() == [1, 2]).await;
     });
 }
@@ -232,8 +232,8 @@ fn nothing_is_acknowledged_below_min_isr() {
         world.lose(3);
         // The follower is isolated but not yet fenced, so new appends wait for it.
         world.lose(2);
-        let waits = leader.produce((&outcomes, 1), Acks::All, "one");
-        if waits.is_ok() {
+        let pending = leader.produce((&outcomes, 1), Acks::All, "one");
+        if pending.is_ok() {
             until("it is told", || outcomes.of(1).is_some()).await;
             let result = outcomes.of(1);
             assert_eq!(result, Some(ErrorCode::NotEnoughReplicasAfterAppend));
@@ -287,7 +287,7 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
         }
         until("all is acknowledged", || outcomes.len() == 3000).await;
         world.reconnect(2);
-        same(&world, &[1, 2], 30_000).await;
+        await_convergence(&world, &[1, 2], 30_000).await;
         // The offset is inside a batch. A replica that resets copies the whole batch.
         let start = leader.partition.delete_before(Some(Offset(25_005))).await;
         assert_eq!(start.unwrap(), Offset(25_005));
@@ -303,7 +303,7 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
             third.partition.log().log_start() == Offset(25_005)
         })
         .await;
-        same(&world, &[1, 3], 30_000).await;
+        await_convergence(&world, &[1, 3], 30_000).await;
         assert!(world.broker(3).context.budget.used() <= BUDGET);
     });
 }
@@ -324,7 +324,7 @@ fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
         }
         assert_eq!(world.load_samples.get(), 0, "nobody catches up yet");
         world.reconnect(2);
-        same(&world, &[1, 2], 600).await;
+        await_convergence(&world, &[1, 2], 600).await;
         // The leader samples the producer load before and after it pauses the catch-up.
         assert!(
             world.load_samples.get() >= 2,

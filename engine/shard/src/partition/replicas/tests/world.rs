@@ -120,7 +120,7 @@ pub(super) struct Broker {
 }
 
 /// Two brokers, and whether the stream between them is cut.
-type Joined = ((BrokerId, BrokerId), Rc<Cell<bool>>);
+type StreamLink = ((BrokerId, BrokerId), Rc<Cell<bool>>);
 
 /// The cluster.
 pub(super) struct World {
@@ -129,26 +129,26 @@ pub(super) struct World {
     index: Cell<u64>,
     dir: tempfile::TempDir,
     /// Pairs of brokers that cannot reach each other.
-    apart: RefCell<Vec<(BrokerId, BrokerId)>>,
-    streams: RefCell<Vec<Joined>>,
+    partitioned: RefCell<Vec<(BrokerId, BrokerId)>>,
+    streams: RefCell<Vec<StreamLink>>,
     /// The number of further proposals to the controller that will be dropped.
-    pub(super) losing: Cell<u32>,
+    pub(super) proposals_to_drop: Cell<u32>,
     /// The number of times that a leader sampled the producer load.
     pub(super) load_samples: Cell<u32>,
     /// The feature level that the replicas see.
     pub(super) level: Rc<Cell<u16>>,
     /// If set, receives the opened streams instead of the brokers.
-    pub(super) liar: RefCell<Option<flume::Sender<Chunks>>>,
+    pub(super) fake_leader: RefCell<Option<flume::Sender<Chunks>>>,
 }
 
 /// Runs a test's body on a shard of its own.
 pub(super) fn run<F: Future<Output = ()> + 'static>(body: impl FnOnce() -> F + Send + 'static) {
-    let how = Start {
+    let options = Start {
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,
     };
-    let running = millrace_runtime::start(&how, body).unwrap();
+    let running = millrace_runtime::start(&options, body).unwrap();
     running.join().unwrap();
 }
 
@@ -160,12 +160,12 @@ impl World {
             cluster: RefCell::default(),
             index: Cell::new(0),
             dir: tempfile::tempdir().unwrap(),
-            apart: RefCell::default(),
+            partitioned: RefCell::default(),
             streams: RefCell::default(),
-            losing: Cell::default(),
+            proposals_to_drop: Cell::default(),
             load_samples: Cell::default(),
             level: Rc::new(Cell::new(FEATURE_LEVELS.most)),
-            liar: RefCell::default(),
+            fake_leader: RefCell::default(),
         });
         let level = FEATURE_LEVELS.most;
         let cluster = CLUSTER;
@@ -182,7 +182,7 @@ impl World {
             let broker = world.start(id, broker_epoch, settings).await;
             world.brokers.borrow_mut().push(broker);
         }
-        let all = (1..=brokers).map(BrokerId).collect();
+        let replicas = (1..=brokers).map(BrokerId).collect();
         let created = world.apply(&Command::CreateTopic(NewTopic {
             name: "topic".to_owned(),
             id: LOG.topic,
@@ -190,7 +190,7 @@ impl World {
                 name: "min.insync.replicas".to_owned(),
                 value: min_in_sync.to_string(),
             }],
-            assignments: vec![all],
+            assignments: vec![replicas],
         }));
         created.unwrap();
         world.publish();
@@ -249,7 +249,7 @@ impl World {
             }),
             metrics,
             budget: MemoryBudget::new(BUDGET, 100),
-            wake_for: Box::new(|_, _| {}),
+            schedule_maintenance: Box::new(|_, _| {}),
             withdraw: Box::new(|_| {}),
             name_of: Box::new(|log| log.to_string().into()),
             feature_level: Box::new({
@@ -272,7 +272,7 @@ impl World {
                 })
             }),
         });
-        context.link(Paths {
+        context.link(Routes {
             world: Rc::downgrade(self),
             from: id,
         });
@@ -327,9 +327,9 @@ impl World {
 
     fn propose(&self, from: BrokerId, command: &Command) -> Result<CommandResult, ErrorCode> {
         let fenced = !self.cluster.borrow().is_active(from);
-        let losing = self.losing.get();
-        self.losing.set(losing.saturating_sub(1));
-        if fenced || losing > 0 {
+        let to_drop = self.proposals_to_drop.get();
+        self.proposals_to_drop.set(to_drop.saturating_sub(1));
+        if fenced || to_drop > 0 {
             // An isolated broker cannot reach the controller either.
             return Err(ErrorCode::RequestTimedOut);
         }
@@ -352,7 +352,7 @@ impl World {
                 let task = async move {
                     target
                         .partition
-                        .assigned(&state, broker_statuses, target.broker_epoch);
+                        .apply_assignment(&state, broker_statuses, target.broker_epoch);
                 };
                 spawn(Class::Foreground, task).detach();
             }
@@ -363,11 +363,11 @@ impl World {
     pub(super) fn lose(&self, n: usize) {
         let lost = self.broker(n);
         for other in self.brokers.borrow().iter() {
-            self.apart.borrow_mut().push((lost.id, other.id));
-            self.apart.borrow_mut().push((other.id, lost.id));
+            self.partitioned.borrow_mut().push((lost.id, other.id));
+            self.partitioned.borrow_mut().push((other.id, lost.id));
         }
-        for ((one, other), broken) in self.streams.borrow().iter() {
-            if [one, other].contains(&&lost.id) {
+        for ((first, other), broken) in self.streams.borrow().iter() {
+            if [first, other].contains(&&lost.id) {
                 broken.set(true);
             }
         }
@@ -379,8 +379,11 @@ impl World {
     /// Reconnects an isolated broker.
     pub(super) fn reconnect(&self, n: usize) {
         let found = self.broker(n);
-        let concerns = |pair: &(BrokerId, BrokerId)| pair.0 == found.id || pair.1 == found.id;
-        self.apart.borrow_mut().retain(|pair| !concerns(pair));
+        let involves_broker =
+            |pair: &(BrokerId, BrokerId)| pair.0 == found.id || pair.1 == found.id;
+        self.partitioned
+            .borrow_mut()
+            .retain(|pair| !involves_broker(pair));
         let (broker, epoch) = (found.id, found.broker_epoch);
         self.apply(&Command::Unfence { broker, epoch }).unwrap();
         self.publish();
@@ -407,13 +410,14 @@ impl World {
         from: BrokerId,
         open: millrace_wire::ReplicaOpen,
     ) -> Chunks {
-        let ((to_server, at_server), (from_server, here)) = (flume::bounded(8), flume::bounded(8));
+        let ((to_server, at_server), (from_server, at_client)) =
+            (flume::bounded(8), flume::bounded(8));
         let context = Rc::clone(&to.context);
-        let found = OnlyPartition(Rc::clone(&to.partition));
+        let partitions = OnlyPartition(Rc::clone(&to.partition));
         let serving = async move {
             serve_replica_stream(
                 context,
-                found,
+                partitions,
                 from,
                 open,
                 at_server,
@@ -423,7 +427,7 @@ impl World {
             .await;
         };
         spawn(Class::Foreground, serving).detach();
-        (to_server, here)
+        (to_server, at_client)
     }
 
     /// Makes a broker's writes fail by replacing its open files with read-only descriptors.
@@ -479,7 +483,7 @@ impl World {
                 // SAFETY: it is open, as the broker is on this thread.
                 let before = unsafe { BorrowedFd::borrow_raw(fd) };
                 let before = before.try_clone_to_owned().unwrap();
-                put_in_place(&other(&path), fd);
+                replace_fd(&other(&path), fd);
                 (fd, before)
             })
             .collect();
@@ -522,12 +526,12 @@ impl FindPartition for OnlyPartition {
 }
 
 /// One broker's routes to the others.
-struct Paths {
+struct Routes {
     world: std::rc::Weak<World>,
     from: BrokerId,
 }
 
-impl Link for Paths {
+impl Link for Routes {
     type Incoming = Breakable<flume::Receiver<Bytes>>;
     type Outgoing = Breakable<flume::Sender<Bytes>>;
 
@@ -543,12 +547,12 @@ impl Link for Paths {
         let world = self.world.upgrade().ok_or("the world is gone")?;
         sleep(Duration::from_millis(1)).await;
         let pair = (self.from, broker);
-        if world.apart.borrow().contains(&pair) {
+        if world.partitioned.borrow().contains(&pair) {
             return Err("cut off".to_owned());
         }
         let target = world.broker(broker.0 as usize);
         let (out, at_server) = flume::bounded(8);
-        let (from_server, here) = flume::bounded(8);
+        let (from_server, at_client) = flume::bounded(8);
         let broken = Rc::new(Cell::new(false));
         world.streams.borrow_mut().push((pair, Rc::clone(&broken)));
         let outgoing = Breakable {
@@ -556,18 +560,21 @@ impl Link for Paths {
             broken: Rc::clone(&broken),
         };
         let incoming = Breakable {
-            half: here,
+            half: at_client,
             broken: Rc::clone(&broken),
         };
-        let liar = world.liar.borrow().clone();
-        if let Some(liar) = liar {
-            liar.send_async((from_server, at_server)).await.unwrap();
+        let fake_leader = world.fake_leader.borrow().clone();
+        if let Some(fake_leader) = fake_leader {
+            fake_leader
+                .send_async((from_server, at_server))
+                .await
+                .unwrap();
             return Ok((outgoing, incoming));
         }
         let breakable = Rc::clone(&broken);
         let from = self.from;
         let serving = async move {
-            let (context, found) = (
+            let (context, partitions) = (
                 Rc::clone(&target.context),
                 OnlyPartition(Rc::clone(&target.partition)),
             );
@@ -592,8 +599,11 @@ impl Link for Paths {
                 };
                 reader.push(chunk);
             };
-            let rest = reader.into_rest();
-            serve_replica_stream(context, found, from, open, incoming, outgoing, rest).await;
+            let buffered = reader.into_rest();
+            serve_replica_stream(
+                context, partitions, from, open, incoming, outgoing, buffered,
+            )
+            .await;
         };
         spawn(Class::Foreground, serving).detach();
         Ok((outgoing, incoming))
@@ -627,12 +637,12 @@ pub(super) struct FullDisk(Vec<(RawFd, OwnedFd)>);
 impl Drop for FullDisk {
     fn drop(&mut self) {
         for (fd, before) in &self.0 {
-            put_in_place(before, *fd);
+            replace_fd(before, *fd);
         }
     }
 }
 
-fn put_in_place(file: &impl AsRawFd, fd: RawFd) {
+fn replace_fd(file: &impl AsRawFd, fd: RawFd) {
     // SAFETY: both are open descriptors of this process, and only the log whose writes must fail
     // uses the replaced file.
     let replaced = unsafe { libc::dup2(file.as_raw_fd(), fd) };
@@ -683,11 +693,16 @@ impl Broker {
     ) -> Result<(), ErrorCode> {
         let mut builder = BatchBuilder::new();
         for _ in 0..10 {
-            let none: [Header<'_>; 0] = [];
+            let no_headers: [Header<'_>; 0] = [];
             let value = format!("{value} {slot}");
             let now = Timestamp(1_000_000);
             builder
-                .append(key.map(str::as_bytes), Some(value.as_bytes()), none, now)
+                .append(
+                    key.map(str::as_bytes),
+                    Some(value.as_bytes()),
+                    no_headers,
+                    now,
+                )
                 .unwrap();
         }
         let spec = BatchSpec {
@@ -730,10 +745,10 @@ impl Broker {
 }
 
 /// Waits until the condition holds.
-pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
+pub(super) async fn until(description: &str, condition: impl Fn() -> bool) {
     let started_at = Instant::now();
-    while !holds() {
-        assert!(started_at.elapsed() < TIMEOUT, "never: {what}");
+    while !condition() {
+        assert!(started_at.elapsed() < TIMEOUT, "never: {description}");
         sleep(Duration::from_millis(1)).await;
     }
 }

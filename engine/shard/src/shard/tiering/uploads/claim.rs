@@ -27,7 +27,7 @@ const TERM_LENGTH: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause after a failed sweep.
-const SWEEP_RETRY_PAUSE: Duration = Duration::from_secs(5);
+const SWEEP_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A leader's right to change a partition in the bucket.
 pub(super) struct Term {
@@ -131,7 +131,7 @@ impl Term {
     pub(super) fn publish(&self, partition: &Partition) {
         let head = self.writer.head();
         self.confirmed.replace(Rc::clone(head));
-        if partition.leads_in() == Some(head.leader_epoch) {
+        if partition.leading_epoch() == Some(head.leader_epoch) {
             partition.tier().record_head(head.state());
         }
     }
@@ -144,13 +144,13 @@ impl Term {
 /// Sweeps a partition once. If the term ends first, the next one does it.
 async fn sweep_orphans(shard: Rc<Shard>, bucket: Rc<dyn Bucket>, head: Weak<RefCell<Rc<Head>>>) {
     loop {
-        let _alone = reserve(&shard.uploads().state().sweeps, 1).await;
+        let _permit = reserve(&shard.uploads().state().sweeps, 1).await;
         let Some(head) = head.upgrade().map(|head| Rc::clone(&head.borrow())) else {
             return;
         };
         match Box::pin(sweep(&*bucket, &head)).await {
             Ok(_) => return sleep(SWEEP_PAUSE).await,
-            Err(TierError::Bucket(_)) => sleep(SWEEP_RETRY_PAUSE).await,
+            Err(TierError::Bucket(_)) => sleep(SWEEP_RETRY_BACKOFF).await,
             Err(error) => {
                 millrace_log::warn!(log = %head.log, %error, "cannot sweep remote storage");
                 return;

@@ -70,14 +70,14 @@ impl Uploads<'_> {
         if level >= DiskLevel::Filling && progress.evicted_for.replace(backlog.clone()) != backlog {
             self.request_eviction();
         }
-        let tolerated = match *progress.failure.borrow() {
+        let tolerance = match *progress.failure.borrow() {
             Some(_) => 0,
             None => BEHIND_OBJECTS * self.shard.tiering().settings().object_bytes as u64,
         };
         let is_behind = level == DiskLevel::AtLimit
             && partition.is_leader()
             && log.settings().uploads()
-            && (log.estimate_len(backlog) > tolerated
+            && (log.estimate_len(backlog) > tolerance
                 || progress.eviction_failure.borrow().is_some());
         let rejects = is_behind
             || log.settings().tiers() && partition.tier().comparison() == Comparison::Differs;
@@ -86,10 +86,10 @@ impl Uploads<'_> {
             .shard
             .open_partition(partition.id().companion(Companion::Waiting))
         {
-            waiting.tier().reject_for_backlog(rejects);
+            waiting.tier().set_rejects_appends(rejects);
         }
         let name = partition.name();
-        match (partition.tier().reject_for_backlog(rejects), rejects) {
+        match (partition.tier().set_rejects_appends(rejects), rejects) {
             (false, true) if is_behind => {
                 millrace_log::error!(
                     partition = name,

@@ -94,7 +94,7 @@ impl<'a> Uploads<'a> {
 
     /// Makes a directory raise the layout version before it stores the state of a tiered log.
     pub(in crate::shard) fn guard_layout(self, directory: &Directory) {
-        let shard = Weak::clone(&self.shard.me);
+        let shard = Weak::clone(&self.shard.weak_self);
         directory.storage().before_tiering(Rc::new(move |is_held| {
             let shard = shard.upgrade();
             Box::pin(async move {

@@ -30,7 +30,7 @@ const OBJECTS_PER_TURN: usize = 4;
 const READ_BYTES: usize = 256 << 10;
 
 /// How often an upload that waits for memory or the quota checks whether it is still wanted.
-const CANCEL_CHECK: Duration = Duration::from_secs(1);
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An object that is ready to be sent.
 struct PreparedObject {
@@ -84,7 +84,7 @@ impl Uploader {
         while puts.len() < OBJECTS_PER_TURN {
             let prepared = or(self.prepare(partition, &term.writer, next), async {
                 while self.may_upload(partition) {
-                    sleep(CANCEL_CHECK).await;
+                    sleep(CANCEL_CHECK_INTERVAL).await;
                 }
                 Ok(None)
             });
@@ -155,9 +155,9 @@ impl Uploader {
         let merged = log.estimate_len(base..range.end);
         // A damaged log must not replace an intact object.
         let is_intact = !log.has_problem() && log.lost().iter().all(|lost| lost.to <= base);
-        let merges = next == writer.draft().tiered_end && is_intact && merged <= limit;
+        let should_merge = next == writer.draft().tiered_end && is_intact && merged <= limit;
         let mut memory = reserve(budget, merged.min(limit) as usize).await;
-        let base = if merges && base >= log.local_start() {
+        let base = if should_merge && base >= log.local_start() {
             base
         } else {
             next
@@ -285,7 +285,7 @@ impl Uploader {
     }
 
     pub(super) fn may_upload(&self, partition: &Partition) -> bool {
-        partition.leads_in() == self.epoch && partition.log().settings().uploads()
+        partition.leading_epoch() == self.epoch && partition.log().settings().uploads()
     }
 }
 

@@ -92,8 +92,8 @@ pub(super) fn retention(log: &PartitionLog, head: &TierState, now: Timestamp) ->
     }
     // The difference of the estimates is a lower bound, so that no object expires early.
     let ends = log.ends();
-    let below = |end| log.estimate_len(ends.stored..end);
-    let total = head.bytes + below(ends.accepted).saturating_sub(below(head.end));
+    let bytes_below = |end| log.estimate_len(ends.stored..end);
+    let total = head.bytes + bytes_below(ends.accepted).saturating_sub(bytes_below(head.end));
     Retention {
         before: settings
             .retention_ms

@@ -18,8 +18,8 @@ pub(super) struct Replacement {
 
 impl Replacement {
     pub(super) fn if_needed(log: &PartitionLog, head: &Head) -> Option<Self> {
-        let is_whole = log.local_start() <= log.log_start().max(head.log_start);
-        (is_whole && log.precompacted_end() > head.tiered_end).then(Self::default)
+        let is_complete = log.local_start() <= log.log_start().max(head.log_start);
+        (is_complete && log.precompacted_end() > head.tiered_end).then(Self::default)
     }
 }
 

@@ -16,19 +16,19 @@ use crate::partition::{BacklogCause, Comparison, Partition, UploadProgress};
 use crate::shard::Shard;
 
 /// The delay between a change of the log and its check, so that appends do not wake the task.
-const CHECK_PAUSE: Duration = Duration::from_secs(5);
+const CHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// The same delay after a recent upload. The records of a busy log are then still in memory.
-const BUSY_CHECK_PAUSE: Duration = Duration::from_millis(250);
+const BUSY_CHECK_DELAY: Duration = Duration::from_millis(250);
 
 /// The shortest delay, whatever the upload interval is.
-const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MIN_CHECK_DELAY: Duration = Duration::from_millis(10);
 
 /// The longest timer, so that a change of the clock is noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(600);
 
 /// The longest retry delay, in check pauses.
-const MAX_BACKOFF_PAUSES: u32 = 6;
+const MAX_BACKOFF_FACTOR: u32 = 6;
 
 /// The state of a partition's upload task.
 pub(super) struct Uploader {
@@ -78,7 +78,7 @@ impl Uploader {
         // The settings may be outdated until then.
         self.shard.joined().wait().await;
         let progress = Rc::clone(&self.progress);
-        while let Some(partition) = weak.upgrade().filter(|it| it.ended_with().is_none()) {
+        while let Some(partition) = weak.upgrade().filter(|it| it.close_reason().is_none()) {
             let (changed, woken) = (partition.changed(), progress.wake.notified());
             let ended = async {
                 partition.ended().await;
@@ -88,17 +88,20 @@ impl Uploader {
             drop(partition);
             let changed = async {
                 changed.await;
-                sleep(self.check_pause()).await;
+                sleep(self.check_delay()).await;
             };
             match next {
-                Next::Continue => sleep(MIN_PAUSE).await,
+                Next::Continue => sleep(MIN_CHECK_DELAY).await,
                 Next::Wait(None) => or(woken, changed).await,
                 Next::Wait(Some(wait)) => or(or(woken, changed), sleep(wait)).await,
                 Next::Retry(wait) => {
                     // A failure of one leadership must not keep the next from accepting records.
                     let replaced = async {
-                        while weak.upgrade().is_some_and(|it| it.leads_in() == self.epoch) {
-                            sleep(BUSY_CHECK_PAUSE).await;
+                        while weak
+                            .upgrade()
+                            .is_some_and(|it| it.leading_epoch() == self.epoch)
+                        {
+                            sleep(BUSY_CHECK_DELAY).await;
                         }
                     };
                     or(sleep(wait), replaced).await;
@@ -126,14 +129,14 @@ impl Uploader {
     }
 
     async fn step(&mut self, partition: &Rc<Partition>) -> Next {
-        if self.epoch != partition.leads_in() {
+        if self.epoch != partition.leading_epoch() {
             if self.epoch.is_some() && partition.tier().comparison() == Comparison::Differs {
                 // A deposed leader may have seen the uploads of its successor.
                 partition.tier().set_comparison(Comparison::Pending);
             }
             let (shard, progress) = (Rc::clone(&self.shard), Rc::clone(&self.progress));
             *self = Self::new(shard, progress, self.first_serial);
-            self.epoch = partition.leads_in();
+            self.epoch = partition.leading_epoch();
             self.progress.oldest.set(None);
             self.progress.failure.take();
         }
@@ -159,11 +162,11 @@ impl Uploader {
         let now = clock::timestamp();
         if due.is_none_or(|due| due > now) && self.backoff.is_zero() {
             let wait = due.map(|due| Duration::from_millis(due.0.abs_diff(now.0)).min(MAX_SLEEP));
-            let recheck = rejects.then(|| self.longest_pause());
+            let recheck = rejects.then(|| self.max_backoff());
             return Next::Wait(wait.into_iter().chain(recheck).min());
         }
         let result = self.guarded_turn(partition, epoch).await;
-        match partition.leads_in() == Some(epoch) {
+        match partition.leading_epoch() == Some(epoch) {
             true => self.report(partition, result),
             // The next leader decides whether this replica evicts.
             false => Next::Continue,
@@ -177,17 +180,17 @@ impl Uploader {
         epoch: LeaderEpoch,
     ) -> Result<(), BacklogCause> {
         let (shard, progress) = (Rc::clone(&self.shard), Rc::clone(&self.progress));
-        let pause = self.longest_pause();
+        let pause = self.max_backoff();
         let guard = async {
-            while partition.ended_with().is_none() {
+            while partition.close_reason().is_none() {
                 sleep(pause).await;
                 shard.uploads().guard_disk(partition, &progress);
             }
             pending().await
         };
         let turn = async {
-            let _turn = reserve(&shard.uploads().state().turns, 1).await;
-            match partition.leads_in() == Some(epoch) {
+            let _permit = reserve(&shard.uploads().state().turns, 1).await;
+            match partition.leading_epoch() == Some(epoch) {
                 true => Box::pin(self.turn(partition, epoch)).await,
                 false => Ok(()),
             }
@@ -202,7 +205,7 @@ impl Uploader {
         // A clock that is set back must not delay the next upload or commit.
         self.last_upload = self.last_upload.min(now);
         self.last_commit = self.last_commit.min(now);
-        self.next_deletion = self.next_deletion.min(after(now, self.deletion_pause()));
+        self.next_deletion = self.next_deletion.min(after(now, self.deletion_backoff()));
         if self.progress.checks_retention.take() {
             self.expires = policy::expiry_due(log).is_some_and(|due| due < now);
         }
@@ -241,30 +244,30 @@ impl Uploader {
             self.term = None;
         }
         self.shard.uploads().state().warn(partition, &cause);
-        let pause = self.longest_pause();
-        self.backoff = (self.backoff * 2).clamp(pause / 4, pause * MAX_BACKOFF_PAUSES);
+        let pause = self.max_backoff();
+        self.backoff = (self.backoff * 2).clamp(pause / 4, pause * MAX_BACKOFF_FACTOR);
         let percent = 50 + (random() % 50) as u32;
         Next::Retry(self.backoff * percent / 100)
     }
 
     /// Returns the delay after a failed deletion.
-    pub(super) fn deletion_pause(&self) -> Duration {
-        self.longest_pause() * MAX_BACKOFF_PAUSES / 2
+    pub(super) fn deletion_backoff(&self) -> Duration {
+        self.max_backoff() * MAX_BACKOFF_FACTOR / 2
     }
 
-    fn check_pause(&self) -> Duration {
-        match clock::timestamp() < after(self.last_upload, CHECK_PAUSE) {
-            true => self.longest_pause().min(BUSY_CHECK_PAUSE),
-            false => self.longest_pause(),
+    fn check_delay(&self) -> Duration {
+        match clock::timestamp() < after(self.last_upload, CHECK_DELAY) {
+            true => self.max_backoff().min(BUSY_CHECK_DELAY),
+            false => self.max_backoff(),
         }
     }
 
-    fn longest_pause(&self) -> Duration {
+    fn max_backoff(&self) -> Duration {
         self.shard
             .tiering()
             .settings()
             .upload_interval
-            .clamp(MIN_PAUSE, CHECK_PAUSE)
+            .clamp(MIN_CHECK_DELAY, CHECK_DELAY)
     }
 }
 
@@ -273,6 +276,6 @@ fn follow_switching_off(partition: &Partition) {
     let (log, head) = (partition.log(), partition.log().tier());
     let is_emptied = !log.settings().tiers() && head.serial > 0 && !head.has_records();
     if is_emptied && log.log_start() < log.local_start() {
-        partition.move_start(log.local_start());
+        partition.advance_start(log.local_start());
     }
 }

@@ -39,7 +39,11 @@ impl Uploader {
         {
             // If tiering is switched on before the commit, the known head must permit no eviction.
             partition.tier().hold_evictions(true);
-            partition.log().store_hold().await.map_err(log_failure)?;
+            partition
+                .log()
+                .persist_eviction_hold()
+                .await
+                .map_err(log_failure)?;
             term.writer.restart_at(partition.log_start());
         }
         let result = self.work(partition, &*bucket, &mut term, repair).await;
@@ -114,7 +118,7 @@ impl Uploader {
         );
         match term.writer.empty_trash(bucket, cutoff).await {
             Err(error @ TierError::Bucket(_)) => {
-                self.next_deletion = after(clock::timestamp(), self.deletion_pause());
+                self.next_deletion = after(clock::timestamp(), self.deletion_backoff());
                 self.shard.uploads().state().warn(partition, &error.into());
                 Ok(0)
             }
@@ -128,7 +132,7 @@ impl Uploader {
         bucket: &dyn Bucket,
         term: &mut Term,
     ) -> Result<(), BacklogCause> {
-        if term.writer.is_dirty() && partition.leads_in() == self.epoch {
+        if term.writer.is_dirty() && partition.leading_epoch() == self.epoch {
             let ends_pass = term.writer.draft().cleaned_to > term.writer.head().cleaned_to;
             term.writer.commit(bucket, clock::timestamp()).await?;
             self.last_commit = clock::timestamp();
@@ -188,7 +192,7 @@ async fn expire(
     let retention = policy::retention(log, &writer.draft().state(), clock::timestamp());
     let start = writer.expired_below(bucket, retention).await?;
     let reason = "beyond retention.ms or retention.bytes";
-    raise_log_start(partition, start.min(log.kept_from()), reason).await
+    raise_log_start(partition, start.min(log.retained_from()), reason).await
 }
 
 async fn raise_log_start(
@@ -200,7 +204,7 @@ async fn raise_log_start(
     if to <= from {
         return Ok(());
     }
-    partition.check_leads().map_err(log_failure)?;
+    partition.check_leader().map_err(log_failure)?;
     let moved = partition.set_log_start(to).await;
     moved.map_err(log_failure)?;
     millrace_log::info!(

@@ -11,7 +11,7 @@ use millrace_runtime::sleep;
 
 use super::{Uploads, reserve};
 use crate::shard::Shard;
-use crate::shard::maintenance::keep_unopened;
+use crate::shard::maintenance::maintain_unopened;
 use crate::tasks;
 
 /// The pause between two logs of a shard.
@@ -56,7 +56,7 @@ impl Uploads<'_> {
 async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
     shard.joined().wait().await;
     let sizes = &shard.uploads().state().unopened.0;
-    let _alone = reserve(&shard.uploads().state().openings, 1).await;
+    let _permit = reserve(&shard.uploads().state().openings, 1).await;
     for &log in &logs {
         let bytes = shard.disk_bytes(log).await.unwrap_or(0);
         sizes
@@ -66,7 +66,7 @@ async fn open_all(shard: Rc<Shard>, logs: Vec<LogId>) {
     }
     for log in logs {
         if shard.draining().raised().is_none() && shard.uploads().has_unknown_backlog(log) {
-            Box::pin(keep_unopened(&shard, log)).await;
+            Box::pin(maintain_unopened(&shard, log)).await;
             sleep(PAUSE).await;
         }
     }

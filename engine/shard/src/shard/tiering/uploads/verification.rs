@@ -119,14 +119,14 @@ impl Uploads<'_> {
 }
 
 fn needs_verification(partition: &Partition) -> bool {
-    partition.ended_with().is_none()
+    partition.close_reason().is_none()
         && (needs_comparison(partition) || partition.log().unconfirmed_eviction().is_some())
 }
 
 /// The first leader of a partition has no predecessor whose uploads it could lack.
 fn needs_comparison(partition: &Partition) -> bool {
     partition.tier().comparison() == Comparison::Pending
-        && partition.leads_in() > Some(LeaderEpoch(0))
+        && partition.leading_epoch() > Some(LeaderEpoch(0))
         && partition.log().settings().tiers()
 }
 
@@ -136,7 +136,7 @@ async fn run(
     partition: Weak<Partition>,
     progress: Rc<UploadProgress>,
 ) {
-    let (mut backoff, mut suspect) = (MIN_BACKOFF, None);
+    let (mut backoff, mut suspect_offset) = (MIN_BACKOFF, None);
     while let Some(partition) = partition.upgrade().filter(|it| needs_verification(it)) {
         let ended = async {
             partition.ended().await;
@@ -145,12 +145,12 @@ async fn run(
         let attempt = async {
             let _permit = shard.uploads().verification_permit().await;
             if needs_comparison(&partition) {
-                let epoch = partition.leads_in();
+                let epoch = partition.leading_epoch();
                 let head = Box::pin(load_checked_head(&*bucket, &partition)).await?;
                 Box::pin(compare(&shard, &*bucket, &partition, head, epoch)).await?;
                 progress.wake.notify();
             }
-            let confirmed = confirm_eviction(&shard, &*bucket, &partition, &mut suspect);
+            let confirmed = confirm_eviction(&shard, &*bucket, &partition, &mut suspect_offset);
             let result = Box::pin(confirmed).await;
             progress.eviction_failure.replace(result.clone().err());
             result
@@ -159,8 +159,8 @@ async fn run(
             shard.uploads().state().warn(&partition, &cause);
             drop(partition);
             sleep(backoff).await;
-            let longest = shard.tiering().settings().upload_interval;
-            backoff = longest.min(backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
+            let max_backoff = shard.tiering().settings().upload_interval;
+            backoff = max_backoff.min(backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
         }
     }
     progress.eviction_failure.take();
@@ -172,10 +172,10 @@ async fn load_checked_head(
     bucket: &dyn Bucket,
     partition: &Partition,
 ) -> Result<Option<Head>, TierError> {
-    let known = partition.log().tier().serial;
+    let known_serial = partition.log().tier().serial;
     let result = load_head(bucket, partition.id(), Priority::Upload).await;
     let needs_repair = match &result {
-        Ok(head) => head.as_ref().map_or(0, |it| it.serial) < known,
+        Ok(head) => head.as_ref().map_or(0, |it| it.serial) < known_serial,
         Err(error) => matches!(error, TierError::Damaged { .. }),
     };
     if needs_repair {
@@ -184,13 +184,13 @@ async fn load_checked_head(
     result
 }
 
-/// `suspect` is the offset of the last damage. It is checked first, so that a retry does not
+/// `suspect_offset` is the offset of the last damage. It is checked first, so that a retry does not
 /// download the intact objects before it again.
 async fn confirm_eviction(
     shard: &Shard,
     bucket: &dyn Bucket,
     partition: &Partition,
-    suspect: &mut Option<Offset>,
+    suspect_offset: &mut Option<Offset>,
 ) -> Result<(), BacklogCause> {
     let (log, id) = (partition.log(), partition.id());
     let Some(end) = log.unconfirmed_eviction() else {
@@ -206,7 +206,7 @@ async fn confirm_eviction(
         )));
     }
     let mut next = log.local_start();
-    let mut first = suspect.take().filter(|at| (next..end).contains(at));
+    let mut first = suspect_offset.take().filter(|at| (next..end).contains(at));
     while next < end {
         let offsets = first.unwrap_or(next)..end;
         let count = first.map_or(CONCURRENT_OBJECTS, |_| 1);
@@ -219,7 +219,7 @@ async fn confirm_eviction(
             }
             Err((at, error)) => {
                 if !matches!(error, TierError::Bucket(_)) {
-                    *suspect = Some(at);
+                    *suspect_offset = Some(at);
                     partition
                         .tier()
                         .request_store_repair(StoreRepair::Object(at));
@@ -290,7 +290,7 @@ pub(super) async fn compare(
         Some(head) if has_diverged(bucket, &head, partition).await? => Comparison::Differs,
         _ => Comparison::Matches,
     };
-    if partition.leads_in() == epoch {
+    if partition.leading_epoch() == epoch {
         partition.tier().set_comparison(comparison);
     }
     Ok(comparison)
@@ -335,6 +335,6 @@ pub(in crate::shard::tiering) async fn has_diverged(
                 != (local.next_offset(), local.append_timestamp)
         }
         // A head cannot list a later batch, but only the times of one broker are comparable.
-        None => partition.is_alone() && local.append_timestamp > head.committed_at,
+        None => partition.is_only_replica() && local.append_timestamp > head.committed_at,
     })
 }

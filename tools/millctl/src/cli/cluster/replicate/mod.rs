@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use super::super::connect::{failure, unknown_topic};
 use super::super::exit::{Exit, Failure};
 use super::super::output::{Output, note, table};
-use super::listed;
+use super::format_ids;
 use plan::{Broker, Goal, Reassignment};
 
 /// Maximum requests in flight: enough to share writes to the metadata log, without starving other
@@ -140,9 +140,9 @@ fn check(goal: &Goal, layout: &Layout) -> Result<(), Failure> {
             )),
         };
     };
-    let known: BTreeMap<_, _> = layout.topics.iter().map(|it| (&it.name, it)).collect();
+    let by_name: BTreeMap<_, _> = layout.topics.iter().map(|it| (&it.name, it)).collect();
     for name in names {
-        let topic = known.get(name).ok_or_else(|| unknown_topic(name))?;
+        let topic = by_name.get(name).ok_or_else(|| unknown_topic(name))?;
         let mut partitions = topic.partitions.iter();
         let has_more = partitions.any(|it| it.replicas.len() > goal.factor);
         if has_more && is_internal_topic(name) {
@@ -314,8 +314,8 @@ fn text(report: &Report) -> String {
             vec![
                 it.topic.clone(),
                 partition,
-                listed(&it.from),
-                listed(&it.to),
+                format_ids(&it.from),
+                format_ids(&it.to),
             ]
         });
         let rows: Vec<_> = std::iter::once(heading.to_vec()).chain(rows).collect();

@@ -53,7 +53,7 @@ impl Goal {
         let of_topic = |topic: &TopicReplicas| {
             let is_pending = |it: &&ReplicaEntry| {
                 let is_copying = self.allows_decrease || it.in_sync.len() < self.factor;
-                self.changes(topic, it) || it.reassigning && is_copying
+                self.needs_reassignment(topic, it) || it.reassigning && is_copying
             };
             topic.partitions.iter().filter(is_pending).count()
         };
@@ -63,7 +63,7 @@ impl Goal {
 
     /// Returns whether the partition needs a reassignment. Internal topics are not reduced, because
     /// the controller would add the replicas again.
-    fn changes(&self, topic: &TopicReplicas, partition: &ReplicaEntry) -> bool {
+    fn needs_reassignment(&self, topic: &TopicReplicas, partition: &ReplicaEntry) -> bool {
         let count = partition.replicas.len();
         let may_decrease = self.allows_decrease && !is_internal_topic(&topic.name);
         (count < self.factor || count > self.factor && may_decrease) && self.selects(topic)
@@ -81,13 +81,17 @@ pub(super) fn plan(
         cores: (brokers.iter().filter(|broker| broker.is_available))
             .map(|broker| broker.cores)
             .sum(),
-        cluster: Load::of(goal, topics),
+        cluster: Load::new(goal, topics),
         topic: Load::default(),
     };
     let mut reassignments = Vec::new();
     for topic in topics {
-        planner.topic = Load::of(goal, std::slice::from_ref(topic));
-        for partition in topic.partitions.iter().filter(|it| goal.changes(topic, it)) {
+        planner.topic = Load::new(goal, std::slice::from_ref(topic));
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|it| goal.needs_reassignment(topic, it))
+        {
             let mut replicas = partition.replicas.clone();
             while replicas.len() < goal.factor {
                 planner.add_replica(&mut replicas)?;
@@ -118,7 +122,7 @@ struct Load {
 }
 
 impl Load {
-    fn of(goal: &Goal, topics: &[TopicReplicas]) -> Self {
+    fn new(goal: &Goal, topics: &[TopicReplicas]) -> Self {
         let mut load = Self::default();
         for topic in topics {
             for partition in &topic.partitions {
@@ -127,7 +131,8 @@ impl Load {
                     *load.replicas.entry(*broker).or_default() += 1;
                 }
                 let leader = partition.replicas.first();
-                if let Some(leader) = leader.filter(|_| !goal.changes(topic, partition)) {
+                if let Some(leader) = leader.filter(|_| !goal.needs_reassignment(topic, partition))
+                {
                     *load.leaders.entry(*leader).or_default() += 1;
                 }
             }
@@ -158,11 +163,11 @@ impl Planner<'_> {
     }
 
     fn remove_replica(&mut self, replicas: &mut Vec<u32>, in_sync: &[u32]) {
-        let expendability = |id: &u32| {
+        let removal_rank = |id: &u32| {
             let state = (!in_sync.contains(id), !self.is_available(*id));
             (state, self.in_rack(*id, replicas), self.replica_load(*id))
         };
-        let worst = replicas.iter().copied().max_by_key(expendability);
+        let worst = replicas.iter().copied().max_by_key(removal_rank);
         let worst = worst.expect("the partition has more replicas than the goal");
         replicas.retain(|id| *id != worst);
         for load in [&mut self.topic, &mut self.cluster] {
@@ -247,7 +252,7 @@ mod tests {
         }
     }
 
-    fn all(factor: usize) -> Goal {
+    fn all_topics(factor: usize) -> Goal {
         Goal {
             topics: None,
             factor,
@@ -266,7 +271,7 @@ mod tests {
     fn leaders_are_spread_within_a_topic_and_across_small_topics() {
         let small = (0..3_000).map(|number| topic(&format!("t{number}"), 1, &[0]));
         for topics in [vec![topic("t", 3_000, &[0])], small.collect()] {
-            let planned = plan(&all(3), &brokers(&[""; 3]), &topics).unwrap();
+            let planned = plan(&all_topics(3), &brokers(&[""; 3]), &topics).unwrap();
             assert_eq!(tally(3, planned.iter().map(|it| it.to[0])), [1_000; 3]);
         }
     }
@@ -274,7 +279,7 @@ mod tests {
     #[test]
     fn new_replicas_use_other_racks_evenly() {
         let brokers = brokers(&["a", "a", "b", "b", "c", "c"]);
-        let planned = plan(&all(3), &brokers, &[topic("t", 60, &[0])]).unwrap();
+        let planned = plan(&all_topics(3), &brokers, &[topic("t", 60, &[0])]).unwrap();
         let replicas = tally(6, planned.iter().flat_map(|it| it.to.clone()));
         assert_eq!(replicas, [60, 0, 30, 30, 30, 30]);
     }
@@ -283,8 +288,8 @@ mod tests {
     fn unavailable_brokers_get_no_replicas() {
         let (mut brokers, topics) = (brokers(&[""; 3]), [topic("t", 4, &[0])]);
         brokers[1].is_available = false;
-        assert!(plan(&all(3), &brokers, &topics).is_none());
-        let planned = plan(&all(2), &brokers, &topics).unwrap();
+        assert!(plan(&all_topics(3), &brokers, &topics).is_none());
+        let planned = plan(&all_topics(2), &brokers, &topics).unwrap();
         let replicas = tally(3, planned.iter().flat_map(|it| it.to.clone()));
         assert_eq!(replicas, [4, 0, 4]);
     }
@@ -294,10 +299,10 @@ mod tests {
         let mut topics = ["t", "__consumer_offsets"].map(|name| topic(name, 1, &[0, 1, 2]));
         topics[0].partitions[0].in_sync = vec![2];
         let brokers = brokers(&[""; 3]);
-        assert!(plan(&all(1), &brokers, &topics).unwrap().is_empty());
+        assert!(plan(&all_topics(1), &brokers, &topics).unwrap().is_empty());
         let goal = Goal {
             allows_decrease: true,
-            ..all(1)
+            ..all_topics(1)
         };
         let planned = plan(&goal, &brokers, &topics).unwrap();
         let planned: Vec<_> = planned.iter().map(|it| (&*it.topic, &*it.to)).collect();
@@ -311,8 +316,13 @@ mod tests {
         topics[0].partitions[1].reassigning = true;
         topics[0].partitions[1].in_sync = vec![0];
         topics[0].partitions[2].replicas = vec![0];
-        assert_eq!(all(3).pending(&topics), 2);
-        assert_eq!(plan(&all(3), &brokers(&[""; 3]), &topics).unwrap().len(), 1);
+        assert_eq!(all_topics(3).pending(&topics), 2);
+        assert_eq!(
+            plan(&all_topics(3), &brokers(&[""; 3]), &topics)
+                .unwrap()
+                .len(),
+            1
+        );
     }
 
     #[test]
@@ -322,7 +332,7 @@ mod tests {
             let count = random.u32(1..8);
             let racks = (0..count).map(|_| ["a", "b", "c"][random.usize(..3)]);
             let racks: Vec<&str> = racks.collect();
-            let (brokers, goal) = (brokers(&racks), all(random.usize(1..=racks.len())));
+            let (brokers, goal) = (brokers(&racks), all_topics(random.usize(1..=racks.len())));
             let mut topics = [topic("t", 20, &[])];
             for partition in &mut topics[0].partitions {
                 partition.replicas = vec![random.u32(..count)];

@@ -26,7 +26,7 @@ use crate::clock;
 use crate::metrics::Counter;
 use crate::partition::{Partition, PartitionLog, StoreRepair, UploadProgress};
 use crate::shard::Shard;
-use crate::shard::compaction::{LEFT_ALONE, key_memory};
+use crate::shard::compaction::{FAILURE_BACKOFF, key_memory};
 use pass::{Pass, PassLimits};
 use rewrite::Totals;
 
@@ -97,7 +97,7 @@ impl Uploader {
             let rules = TombstoneRules {
                 now: clock::timestamp(),
                 delete_retention_ms: partition.log().settings().delete_retention_ms,
-                kept_from: partition.log().tombstones_kept_from(),
+                retain_from: partition.log().tombstones_retained_from(),
             };
             match pass.step(bucket, writer, rules).await {
                 Ok(None) => state.failures = 0,
@@ -118,11 +118,11 @@ impl Uploader {
         writer: &Writer,
     ) -> Option<&'a mut Pass> {
         let (log, now) = (partition.log(), clock::timestamp());
-        let is_wanted = match &state.pass {
+        let is_needed = match &state.pass {
             Some(pass) => is_enabled(log) && pass.continues(writer.draft()),
             None => state.due(log, writer).is_some_and(|due| due <= now),
         };
-        if !is_wanted || partition.leads_in() != self.epoch {
+        if !is_needed || partition.leading_epoch() != self.epoch {
             (state.pass, state.ticket) = (None, None);
             return None;
         }
@@ -164,7 +164,7 @@ impl Uploader {
             return Err(error);
         }
         if is_abandoned {
-            state.not_before = after(clock::timestamp(), LEFT_ALONE);
+            state.not_before = after(clock::timestamp(), FAILURE_BACKOFF);
             self.shard.metrics.count(Counter::CompactionFailures);
             millrace_log::warn!(partition = partition.name(), %error, "a log could not be compacted");
         }

@@ -28,7 +28,7 @@ pub(super) struct Pass {
     next: Offset,
     end: Offset,
     /// The draft's `compacted_to` after the last step.
-    marked: Offset,
+    compacted_to: Offset,
     object_bytes: usize,
 }
 
@@ -53,7 +53,7 @@ impl Pass {
             phase: Some(Phase::Scan(Box::new(scan))),
             next,
             end,
-            marked: compacted_to,
+            compacted_to,
             object_bytes: limits.object_bytes,
         }
     }
@@ -82,7 +82,7 @@ impl Pass {
             self.read(bucket, draft.log, entry).await?;
             // Replicas evict the marked records, so only an intact object is marked.
             writer.mark_compacted(entry.end, cleaned_to);
-            self.marked = writer.draft().compacted_to;
+            self.compacted_to = writer.draft().compacted_to;
             return Ok(None);
         }
         self.phase = Some(Phase::Rewrite(match self.take_phase() {
@@ -104,7 +104,7 @@ impl Pass {
 
     /// Whether no step was cancelled, and the head was not emptied since the pass started.
     pub(super) fn continues(&self, draft: &Head) -> bool {
-        self.phase.is_some() && draft.compacted_to >= self.marked
+        self.phase.is_some() && draft.compacted_to >= self.compacted_to
     }
 
     /// Returns the offset of the object that the next step reads.

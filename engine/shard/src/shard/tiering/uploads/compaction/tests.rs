@@ -207,7 +207,7 @@ impl World {
         let rules = TombstoneRules {
             now: self.now,
             delete_retention_ms: DELETE_RETENTION_MS,
-            kept_from: Offset(u64::MAX),
+            retain_from: Offset(u64::MAX),
         };
         if pass
             .step(&self.bucket, &mut self.writer, rules)
@@ -323,12 +323,15 @@ async fn claim(bucket: &MemoryBucket, nonce: u64) -> Result<Writer, TierError> {
 }
 
 fn run<F: Future<Output = ()> + 'static>(body: impl FnOnce() -> F + Send + 'static) {
-    let how = Start {
+    let start_options = Start {
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,
     };
-    millrace_runtime::start(&how, body).unwrap().join().unwrap();
+    millrace_runtime::start(&start_options, body)
+        .unwrap()
+        .join()
+        .unwrap();
 }
 
 #[test]

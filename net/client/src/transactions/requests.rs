@@ -8,9 +8,9 @@ use millrace_wire::{ProducerIdentity, Request, Response, TransactionRequest, Tra
 use crate::{Client, ClientError, control};
 
 /// Initial retry delay, for example while the previous transaction's markers are being written. It
-/// grows up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// grows up to [`MAX_BACKOFF`].
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Kafka's `max.block.ms`. It is longer than a coordinator failover.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ pub(super) async fn next_producer(
 ) -> Result<ProducerIdentity, ClientError> {
     let runtime = &client.shared().runtime;
     let until = runtime.now() + COORDINATOR_TIMEOUT;
-    let mut pause = FIRST_PAUSE;
+    let mut pause = MIN_BACKOFF;
     loop {
         match call(client, request.clone()).await {
             Ok(TransactionResponse::Producer(producer)) => return Ok(producer),
@@ -49,7 +49,7 @@ pub(super) async fn next_producer(
             Err(error) => return Err(error),
         }
         runtime.sleep(pause).await;
-        pause = (pause * 2).min(MAX_PAUSE);
+        pause = (pause * 2).min(MAX_BACKOFF);
     }
 }
 

@@ -20,17 +20,17 @@ impl ClassicGroup {
         new: String,
     ) {
         let protocol = self.protocol.clone();
-        let wants_the_same = self.members.get(old).is_some_and(|member| {
+        let has_same_subscription = self.members.get(old).is_some_and(|member| {
             let mut protocols = request.protocols.iter();
             protocols
                 .find(|(name, _)| Some(name) == protocol.as_ref())
-                .is_some_and(|(name, metadata)| member.wants_the_same(Some(name), metadata))
+                .is_some_and(|(name, metadata)| member.has_same_subscription(Some(name), metadata))
         });
         let leader_before = self.leader.clone();
         self.rename(context, old, &new);
         self.update_member(&new, client, request);
         if self.state == State::Stable
-            && wants_the_same
+            && has_same_subscription
             && self.choose_protocol() == protocol
             && self.can_be_written(context)
         {
@@ -52,7 +52,7 @@ impl ClassicGroup {
         leader_before: Option<String>,
         new: String,
     ) -> JoinedGroup {
-        let joined = self.joined(&new);
+        let joined = self.join_response(&new);
         if request.can_skip_assignment {
             return JoinedGroup {
                 skip_assignment: joined.leader == new,
@@ -70,7 +70,7 @@ impl ClassicGroup {
         let Some(mut member) = self.members.remove(old) else {
             return;
         };
-        self.forget_timers(old);
+        self.cancel_timers(old);
         if member.joining.is_some() {
             self.joining -= 1;
         }
@@ -87,7 +87,7 @@ impl ClassicGroup {
         if self.leader.as_deref() == Some(old) {
             self.leader = Some(new.to_owned());
         }
-        member.forget_tickets();
+        member.clear_tickets();
         self.members.insert(new.to_owned(), member);
     }
 }

@@ -18,10 +18,10 @@ enum Kind {
 /// Returns the caller's identity. Values that must stay on their shard use it as a check.
 #[inline]
 #[must_use]
-pub fn place() -> ExecutorId {
+pub fn executor_id() -> ExecutorId {
     #[cfg(feature = "simulated")]
-    if let Some(place) = crate::simulated::place() {
-        return ExecutorId(Kind::Simulated(place));
+    if let Some(site_id) = crate::simulated::current_site_id() {
+        return ExecutorId(Kind::Simulated(site_id));
     }
     ExecutorId(Kind::Thread(this_thread()))
 }
