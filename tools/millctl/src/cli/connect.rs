@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use millrace_client::{Client, ClientError, ConnectOptions, Credentials, Trust};
-use millrace_model::ErrorCode;
 use millrace_model::text::{hex, unhex};
+use millrace_model::{BrokerId, ErrorCode};
 
 use super::exit::{Exit, Failure};
 use super::time::parse_seconds;
@@ -289,6 +289,20 @@ pub(super) fn failure(error: &ClientError) -> Failure {
     Failure::new(exit, format!("{error}{hint}"))
 }
 
+/// Converts the error of a broker that the metadata listed as running. Each new connection
+/// updates the client's metadata, which may show by now that the broker is fenced.
+pub(super) fn listed_broker_failure(broker: BrokerId, error: &ClientError) -> Failure {
+    let Failure { exit, message } = failure(error);
+    let exit = match error.code() {
+        ErrorCode::BrokerIdNotRegistered => Exit::Connection,
+        _ => exit,
+    };
+    Failure::new(
+        exit,
+        format!("broker {broker} returned an error: {message}"),
+    )
+}
+
 /// Repeats a query of all brokers while one is unreachable, because the cluster will soon fence it.
 pub(super) async fn retry_while_unreachable<T>(
     client: &Client,
@@ -468,6 +482,18 @@ mod tests {
         ];
         for (error, exit) in cases {
             assert_eq!(failure(&error).exit, exit, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_is_fenced_during_a_query_counts_as_unreachable() {
+        for (code, exit) in [
+            (ErrorCode::BrokerIdNotRegistered, Exit::Connection),
+            (ErrorCode::ClusterAuthorizationFailed, Exit::Rejected),
+        ] {
+            let message = String::new();
+            let error = ClientError::Refused { code, message };
+            assert_eq!(listed_broker_failure(BrokerId(2), &error).exit, exit);
         }
     }
 }

@@ -10,7 +10,7 @@ use millrace_model::ErrorCode;
 use millrace_wire::{TopicPartitions, TransactionInfo};
 use serde::Serialize;
 
-use super::connect::{failure, retry_while_unreachable, unknown_topic};
+use super::connect::{failure, listed_broker_failure, retry_while_unreachable, unknown_topic};
 use super::exit::{Exit, Failure};
 use super::output::{Output, table};
 use super::partial;
@@ -245,11 +245,8 @@ async fn blocked_partitions(client: &Client) -> Result<Vec<HeldBackEntry>, Failu
             })
         };
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, pending).await;
-        let response = response.unwrap_or_else(timed_out).map_err(|error| {
-            let Failure { exit, message } = failure(&error);
-            let message = format!("broker {} returned an error: {message}", broker.id);
-            Failure::new(exit, message)
-        })?;
+        let response = response.unwrap_or_else(timed_out);
+        let response = response.map_err(|error| listed_broker_failure(broker.id, &error))?;
         let document: HeldBackDocument = serde_json::from_str(&response).map_err(|error| {
             let message = format!("cannot parse the response of broker {}: {error}", broker.id);
             Failure::new(Exit::Other, message)

@@ -7,7 +7,7 @@ use millrace_model::BrokerId;
 use millrace_wire::{BrokerMode, ScrubProgress};
 use serde::Serialize;
 
-use super::super::connect::{failure, retry_while_unreachable};
+use super::super::connect::{failure, listed_broker_failure, retry_while_unreachable};
 use super::super::exit::{Exit, Failure};
 use super::super::output::{Output, note};
 
@@ -81,7 +81,7 @@ async fn scrub(client: &Client, brokers: &[BrokerId]) -> Result<Vec<BrokerReport
                 client
                     .scrub_at(broker, start)
                     .await
-                    .map_err(|it| failure(&it))?,
+                    .map_err(|it| listed_broker_failure(broker, &it))?,
             );
         }
         if !statuses.iter().any(|it| it.is_running) {
