@@ -244,7 +244,11 @@ mod tests {
             |next: Option<(usize, ScheduledBatch)>| next.map(|(lane, batch)| (lane, batch.number));
         assert_eq!(lane(flow.send_next()), Some((0, 0)));
         assert_eq!(lane(flow.send_next()), Some((1, 1)));
-        assert_eq!(lane(flow.send_next()), None, "there is no place");
+        assert_eq!(
+            lane(flow.send_next()),
+            None,
+            "the in-flight limit is reached"
+        );
         assert_eq!(
             flow.handle_response(1, 160 * MILLI, ErrorCode::None),
             Some(10)
@@ -266,7 +270,11 @@ mod tests {
         }
         let results = flow.into_results();
         assert_eq!((results.acked.records, results.acked.bytes), (20, 2000));
-        assert_eq!(results.acked.latencies.count(), 2, "once a batch");
+        assert_eq!(
+            results.acked.latencies.count(),
+            2,
+            "one latency sample per batch"
+        );
         assert_eq!(results.acked.latencies.max(), 200 * MILLI);
         assert_eq!(results.acked.until, 200 * MILLI);
     }

@@ -63,8 +63,8 @@ mod tests {
             distribution: vec![step(0.25, 1_000.0, 1), step(1.0, 4_000.0, 4)],
         };
         let mut out = Vec::new();
-        write(&mut out, &latency).expect("memory does not fail");
-        let text = String::from_utf8(out).expect("it is text");
+        write(&mut out, &latency).expect("writing to a vector cannot fail");
+        let text = String::from_utf8(out).expect("the output is UTF-8");
         let expected = "       Value     Percentile TotalCount 1/(1-Percentile)
 
        1.000 0.250000000000          1           1.33

@@ -460,10 +460,12 @@ mod tests {
         assert_eq!(records, [2, 6, 0, 1]);
         assert_eq!(buckets[1].bytes, 60);
         assert_eq!(buckets[1].max(), Some(8 * MILLI));
-        let median = buckets[1].quantile(0.5).expect("two were measured");
+        let median = buckets[1]
+            .quantile(0.5)
+            .expect("the bucket has two samples");
         assert!(median.abs_diff(4 * MILLI) < MILLI / 20, "{median:?}");
         assert_eq!(buckets[2].quantile(0.5), None, "nothing was measured");
-        assert_eq!(buckets[3].max(), None, "a latency was not given");
+        assert_eq!(buckets[3].max(), None, "no latency was recorded");
         assert_eq!((track.records, track.bytes), (9, 90));
     }
 

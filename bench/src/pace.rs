@@ -110,7 +110,7 @@ impl BatchSupply {
     /// time.
     pub fn next_at(&mut self, now: Duration) -> Option<ScheduledBatch> {
         let shape = self.shapes.of(self.next_batch);
-        let records = u32::try_from(shape.sizes.len()).expect("its limit is a u32");
+        let records = u32::try_from(shape.sizes.len()).expect("the record limit is a u32");
         let at_once = |due| (due, Duration::ZERO, due);
         let (due, interval, ready) = match &self.schedule {
             None => at_once(now),
@@ -240,7 +240,7 @@ mod tests {
     fn a_rate_that_divides_badly_does_not_drift() {
         let line = "produce --rate 300007 --producers 3 --duration 100s --warm-up 0s --batch 1000";
         let batches = collect_batches(supply(line, 0));
-        let last = batches.last().expect("there are many");
+        let last = batches.last().expect("batches were scheduled");
         let records = u128::from(last.number) * 1000;
         assert_eq!(last.due.as_nanos(), records * 3 * NANOS / 300_007);
     }

@@ -97,7 +97,7 @@ pub async fn run(options: &QueueLoad) -> Result<Report, BenchError> {
         load.topic_config.push(
             setting
                 .parse::<Setting>()
-                .expect("it has a name and a value"),
+                .expect("the setting has a name and a value"),
         );
     }
     let target = Target::open(&load).await?;

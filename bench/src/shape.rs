@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(
             with_linger("5ms"),
             (6, false),
-            "its first and those of five milliseconds"
+            "the first record and those within the 5 ms linger"
         );
         assert_eq!(with_linger("1s"), (50, true), "no more than a batch holds");
     }

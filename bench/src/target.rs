@@ -555,7 +555,7 @@ mod tests {
             assert_eq!(
                 log_count,
                 logs.len().max(clients),
-                "none has a partition of another's"
+                "clients share no partition"
             );
         }
     }

@@ -447,7 +447,7 @@ mod tests {
     #[test]
     fn idle_and_stolen_time_are_not_busy() {
         let stat = "cpu  100 1 99 5000 700 20 80 40 0 0\ncpu0 1 2 3";
-        let machine = machine_cpu(stat).expect("the line is whole");
+        let machine = machine_cpu(stat).expect("the line is complete");
         assert_eq!(machine.busy, Duration::from_secs(3));
         assert_eq!(machine.stolen, Duration::from_millis(400));
         assert!(machine_cpu("cpu  1 2 3").is_none());
@@ -507,7 +507,7 @@ mod tests {
         last.machine.stolen = Duration::from_secs(1);
         let series = marks.intervals(last);
         let figures = series.iter().map(|interval| {
-            let broker = interval.broker_cpu_seconds.expect("it runs here");
+            let broker = interval.broker_cpu_seconds.expect("the broker is local");
             let others = (interval.other_cpu_seconds, interval.stolen_cpu_seconds);
             (interval.at, interval.seconds, broker, others)
         });
@@ -523,7 +523,7 @@ mod tests {
         (1..=3_000).for_each(|second| marks.record_reading(read(second)));
         let series = marks.intervals(read(3_001));
         assert!(series.len() <= MAX_INTERVALS, "{}", series.len());
-        let (last, others) = series.split_last().expect("there are some");
+        let (last, others) = series.split_last().expect("the series is not empty");
         assert!(others.iter().all(|interval| interval.seconds == 8.0));
         assert!(last.seconds >= 4.0, "{}", last.seconds);
         let total: f64 = series
@@ -535,8 +535,8 @@ mod tests {
 
     #[test]
     fn this_process_can_be_read() {
-        let meter = Meter::new(BrokerProcess::This).expect("/proc is there");
-        let reading = meter.read().expect("/proc is there");
+        let meter = Meter::new(BrokerProcess::This).expect("/proc is readable");
+        let reading = meter.read().expect("/proc is readable");
         assert!(reading.own_process.resident_bytes > 0);
         assert!(Meter::new(BrokerProcess::Pids(vec![u32::MAX])).is_err());
     }
@@ -545,8 +545,8 @@ mod tests {
     fn the_brokers_of_a_cluster_are_counted_together() {
         let this = std::process::id();
         let read = |pids| {
-            let meter = Meter::new(BrokerProcess::Pids(pids)).expect("/proc is there");
-            let broker = meter.read().expect("/proc is there").broker;
+            let meter = Meter::new(BrokerProcess::Pids(pids)).expect("/proc is readable");
+            let broker = meter.read().expect("/proc is readable").broker;
             broker.expect("the processes are known").peak_resident_bytes
         };
         assert!(read(vec![this, this]) >= 2 * read(vec![this]) - (1 << 20));

@@ -14,7 +14,7 @@ use millrace_engine::{Broker, RunningBroker};
 async fn start_sink() -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has a free port");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the socket is bound");
     tokio::spawn(sink::serve(listener, Delays::default()));
     address
 }
@@ -48,7 +48,7 @@ impl TestBroker {
     }
 
     fn kafka(&self) -> SocketAddr {
-        self.broker.kafka().expect("the listener is on")
+        self.broker.kafka().expect("the listener is enabled")
     }
 
     fn stop(self) {
@@ -60,7 +60,7 @@ fn load(mode: &str, address: SocketAddr, extra_args: &str) -> Load {
     let line = format!("millrace-bench {mode} --kafka {address} {extra_args}");
     match Options::parse_from(line.split_ascii_whitespace()).mode {
         Mode::Produce(load) | Mode::Consume(load) | Mode::E2e(load) | Mode::Mixed(load) => load,
-        other => panic!("not a load: {other:?}"),
+        other => panic!("expected a load command: {other:?}"),
     }
 }
 
@@ -89,7 +89,7 @@ async fn producers_are_acknowledged() {
         assert_eq!(
             has_latencies,
             acks != "0",
-            "without answers there is no latency"
+            "no latency is measured without responses"
         );
     }
 }
@@ -146,6 +146,9 @@ async fn the_kafka_listener_serves_produce_and_consume_loads() {
     let measured = e2e::run(&load).await.unwrap();
     without_errors(&measured);
     assert_eq!(measured.tally.acked.records, 60);
-    assert_eq!(measured.tally.delivered.records, 60, "each arrives once");
+    assert_eq!(
+        measured.tally.delivered.records, 60,
+        "each record arrives once"
+    );
     broker.stop();
 }

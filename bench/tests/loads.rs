@@ -14,7 +14,7 @@ async fn measured(line: &str) -> (Measured, Report) {
         Mode::Consume(load) => (Kind::Consume, load),
         Mode::E2e(load) => (Kind::E2e, load),
         Mode::Mixed(load) => (Kind::Mixed, load),
-        other => panic!("not a load: {other:?}"),
+        other => panic!("expected a load command: {other:?}"),
     };
     assert_eq!(load.check(kind), Ok(()), "{line}");
     let measured = match kind {
@@ -51,7 +51,7 @@ async fn clients_spread_over_topics_partitions_and_connections() {
         assert!((180..187).contains(&acked), "{clients}: {acked}");
         assert_eq!(
             results.delivered.records, acked,
-            "{clients}: each arrives once"
+            "{clients}: each record arrives once"
         );
         assert!(results.lost.is_none());
     }
@@ -143,7 +143,7 @@ async fn both_sides_of_a_mixed_load_are_reported() {
 async fn settings_reach_the_topics() {
     let invalid = "millrace-bench produce --topic-config no.such.setting=1";
     let Mode::Produce(load) = Options::parse_from(invalid.split_ascii_whitespace()).mode else {
-        panic!("not produce");
+        panic!("expected produce mode");
     };
     let error = produce::run(&load).await.unwrap_err().to_string();
     assert!(error.contains("no.such.setting"), "{error}");
@@ -156,7 +156,7 @@ async fn transactions_are_compared_with_a_non_transactional_run() {
         let line = format!("millrace-bench transactions --embedded --in-flight 5 {extra_args}");
         match Options::parse_from(line.split_ascii_whitespace()).mode {
             Mode::Transactions(options) => options,
-            other => panic!("another mode: {other:?}"),
+            other => panic!("unexpected mode: {other:?}"),
         }
     };
     assert!(options("--rate 100").check().is_err());
@@ -182,7 +182,7 @@ async fn a_queue_accepts_every_record_once() {
             format!("millrace-bench queue --embedded --consumers 3 --count 200 {extra_args}");
         match Options::parse_from(line.split_ascii_whitespace()).mode {
             Mode::Queue(options) => options,
-            other => panic!("another mode: {other:?}"),
+            other => panic!("unexpected mode: {other:?}"),
         }
     };
     assert!(options("--producers 2").check().is_err());

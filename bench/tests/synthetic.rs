@@ -34,7 +34,7 @@ fn load(line: &str) -> Load {
     let arguments = std::iter::once("millrace-bench").chain(line.split_ascii_whitespace());
     match Options::parse_from(arguments).mode {
         Mode::Produce(load) => load,
-        other => panic!("not produce: {other:?}"),
+        other => panic!("expected produce mode: {other:?}"),
     }
 }
 
@@ -215,7 +215,7 @@ fn a_closed_loop_underreports_a_stall() {
     );
     assert!(
         results.acked.latencies.max() > 1000 * MILLI,
-        "it met the stall once"
+        "the maximum includes the stall"
     );
 }
 
@@ -225,7 +225,7 @@ fn lingering_records_are_measured_from_their_scheduled_time() {
         "produce --rate 1000 --duration 10s --warm-up 0s --in-flight 16 --batch 100 --linger 4ms";
     let results = measured(&load(line), Server::new(MILLI, None));
     let latencies = &results.acked.latencies;
-    assert_eq!(latencies.count(), 10_000, "each of them");
+    assert_eq!(latencies.count(), 10_000, "every record is measured");
     // Five records are due in four milliseconds: the first waits for all of them, the last for none.
     let expected: Vec<Duration> = (1..=5).map(|millis| millis * MILLI).collect();
     for (index, at) in [0.1, 0.3, 0.5, 0.7, 0.9].into_iter().enumerate() {
@@ -280,7 +280,7 @@ async fn over_a_socket_only_the_open_loop_sees_the_stall() {
     let (open, closed) = tokio::join!(over_a_socket("--rate 100"), over_a_socket(""));
     let visible = 300 * MILLI;
     let (open, closed) = (open.acked.latencies, closed.acked.latencies);
-    assert_eq!(open.count(), 250, "all that was due is in it");
+    assert_eq!(open.count(), 250, "all scheduled records are measured");
     // The sink was stalled for two fifths of the time.
     assert!(open.quantile(0.8) > visible, "{:?}", open.quantile(0.8));
     assert!(open.quantile(0.99) > visible);
@@ -289,5 +289,5 @@ async fn over_a_socket_only_the_open_loop_sees_the_stall() {
         "{:?}",
         closed.quantile(0.99)
     );
-    assert!(closed.max() > visible, "it met the stall once");
+    assert!(closed.max() > visible, "the maximum includes the stall");
 }

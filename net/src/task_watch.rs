@@ -307,7 +307,7 @@ mod tests {
             assert_eq!(observer.turn(), 1);
             assert_eq!(observer.current_activity(), Work::Produce.on(LOG));
             yield_now().await;
-            assert_eq!(observer.turn(), 3, "another poll is another turn");
+            assert_eq!(observer.turn(), 3, "each poll starts a new turn");
         });
         block_on(task);
         assert_eq!(task_watch.turn(), 4);
@@ -324,7 +324,7 @@ mod tests {
             })
             .await;
             assert_eq!(observer.current_activity(), Work::Foreground.into());
-            assert_eq!(observer.turn(), 1, "it is one turn");
+            assert_eq!(observer.turn(), 1, "the turn is unchanged");
         }));
         assert_eq!(task_watch.turn(), 2);
     }

@@ -92,6 +92,6 @@ fn mtu_discovery_is_off_within_a_host() {
     assert_eq!(packet, MAX_MTU);
     assert!(
         received < u64::from(MAX_MTU),
-        "the broker sent {received} bytes, which are more than answers"
+        "the broker sent {received} bytes, more than its replies need"
     );
 }

@@ -136,7 +136,7 @@ fn connect(
 
 fn fault(outcome: Result<Option<PeerName>, ConnectionError>) -> PeerFault {
     let error = outcome.unwrap_err();
-    PeerFault::from_error(&error).unwrap_or_else(|| panic!("not a fault of certificates: {error}"))
+    PeerFault::from_error(&error).unwrap_or_else(|| panic!("not a certificate error: {error}"))
 }
 
 #[test]
@@ -185,7 +185,10 @@ fn a_broker_of_another_ca_is_rejected_by_both_sides() {
     const UNKNOWN_CA: u8 = 48;
     let outcome = connect(&caller, stub.addr, broker(2));
     assert_eq!(fault(outcome), PeerFault::Rejected(UNKNOWN_CA));
-    assert!(stub.callers.try_recv().is_err(), "nobody was let in");
+    assert!(
+        stub.callers.try_recv().is_err(),
+        "no connection was accepted"
+    );
 }
 
 #[test]
@@ -263,7 +266,7 @@ fn a_broker_does_not_start_with_a_certificate_that_its_peers_would_reject() {
     let error = rejected(&cluster_ca.issue(&[broker(1), broker(2)], Expiry::Future));
     assert!(
         matches!(&error, TlsError::WrongBroker { .. }),
-        "two names are nobody's: {error}"
+        "a certificate with two broker names is rejected: {error}"
     );
     let error = rejected(&cluster_ca.issue(&[], Expiry::Future)).to_string();
     assert!(error.contains("of no broker"), "{error}");
@@ -291,12 +294,12 @@ fn a_replaced_certificate_applies_to_new_connections() {
     );
     assert!(
         connect(&renewed, stub.addr, broker(2)).is_err(),
-        "of another authority"
+        "the certificate is from another CA"
     );
     server_identity.exchange(&identity(&new, broker(2)));
     assert!(
         connect(&caller, stub.addr, broker(2)).is_err(),
-        "it trusts the new one alone"
+        "the server trusts only the new CA"
     );
     // All clones switch from the old certificate to the new one.
     let clone = caller.clone();
@@ -329,7 +332,10 @@ fn derived_identities_authenticate_the_brokers_of_one_cluster() {
     for expected in [broker(2), of_other_cluster] {
         assert!(connect(&derived(OTHER_CLUSTER, 1), stub.addr, expected).is_err());
     }
-    assert!(stub.callers.try_recv().is_err(), "nobody was let in");
+    assert!(
+        stub.callers.try_recv().is_err(),
+        "no connection was accepted"
+    );
     let fingerprint = |number| derived(CLUSTER, number).server().fingerprint();
     assert_eq!(fingerprint(2), fingerprint(2));
     assert_ne!(fingerprint(2), fingerprint(1));
@@ -362,7 +368,10 @@ fn a_password_admits_only_brokers_that_have_it() {
         assert_eq!(fault, Some(PeerFault::WrongBroker));
         endpoint.wait_idle().await;
     });
-    assert!(stub.callers.try_recv().is_err(), "nobody was let in");
+    assert!(
+        stub.callers.try_recv().is_err(),
+        "no connection was accepted"
+    );
     let proved = connect(&identity(1, "secret"), stub.addr, broker(2)).unwrap();
     assert_eq!(proved, Some(broker(2)));
     assert_eq!(stub.callers.recv().unwrap(), Some(broker(1)));

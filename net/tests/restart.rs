@@ -74,6 +74,6 @@ fn start_child(data_dir: &Path) -> (Child, SocketAddr) {
         .next();
     (
         child,
-        addr.expect("the child says its address").parse().unwrap(),
+        addr.expect("the child prints its address").parse().unwrap(),
     )
 }

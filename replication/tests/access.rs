@@ -235,7 +235,7 @@ fn quotas_are_set_and_removed_by_key() {
     assert_eq!(alter(one, Some(5.0)), [(one.to_owned(), 5.0)]);
     assert_eq!(alter(other, Some(0.5)).len(), 2);
     assert_eq!(alter(one, None), [(other.to_owned(), 0.5)]);
-    assert_eq!(alter(one, None).len(), 1, "it is gone already");
+    assert_eq!(alter(one, None).len(), 1, "the quota was already removed");
     assert_eq!(alter(other, None), []);
     for invalid in [0.0, -1.0, f64::NAN, f64::INFINITY] {
         assert_eq!(QuotaAmount::new(invalid), None);

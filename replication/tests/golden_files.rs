@@ -484,7 +484,7 @@ fn peers() -> Vec<(&'static str, Vec<u8>)> {
     };
     let rejection = Rejection::new(ErrorCode::TopicAlreadyExists, "topic `orders` exists");
     let Command::AlterAcls { add: removed, .. } = command("alter-acls") else {
-        unreachable!("its name says so");
+        unreachable!("the alter-acls sample is an AlterAcls command");
     };
     let heartbeat_response = PeerResponse::Heartbeat {
         code: ErrorCode::StaleBrokerEpoch,
@@ -571,7 +571,7 @@ fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
     let commands: Vec<Command> = commands().into_iter().map(|(_, command)| command).collect();
     let Command::Register(registration) = &commands[2] else {
-        unreachable!("the list begins so");
+        unreachable!("the third command registers a broker");
     };
     let other = Registration {
         id: BrokerId(8),

@@ -101,7 +101,7 @@ fn a_broker_serves_from_catch_up_until_its_session_expires() {
     assert_eq!(
         pair.execute(&effects),
         0,
-        "it has not seen its own registration"
+        "the broker has not applied its own registration"
     );
 
     let effects = pair.heartbeat(2, 1, false);
@@ -111,7 +111,7 @@ fn a_broker_serves_from_catch_up_until_its_session_expires() {
     let effects = pair.heartbeat(500, 1, false);
     assert_eq!(pair.execute(&effects), 0);
     let effects = pair.handle(1_499, LeaseInput::Tick);
-    assert_eq!(pair.execute(&effects), 0, "its session is not over");
+    assert_eq!(pair.execute(&effects), 0, "the session has not expired");
     let effects = pair.handle(1_500, LeaseInput::Tick);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Fenced);
@@ -151,12 +151,12 @@ fn a_new_leader_grants_half_a_session_and_one_that_resigned_proposes_nothing() {
     assert_eq!(
         pair.handle(6_501, LeaseInput::Tick),
         [],
-        "it may still be on its way"
+        "the proposal may still be in flight"
     );
     assert_eq!(
         pair.handle(7_000, LeaseInput::Tick).len(),
         1,
-        "it may be lost"
+        "the proposal is retried"
     );
 }
 
@@ -170,7 +170,7 @@ fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
     let effects = pair.handle(100, exited);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Fenced);
-    assert_eq!(pair.handle(101, exited), [], "it is fenced already");
+    assert_eq!(pair.handle(101, exited), [], "the broker is already fenced");
     // A heartbeat from before the broker's exit arrives late.
     let effects = pair.heartbeat(102, 1, false);
     assert_eq!(pair.execute(&effects), 0);
@@ -179,9 +179,17 @@ fn a_broker_reported_down_is_fenced_at_once_and_later_heartbeats_are_trusted() {
     let effects = pair.heartbeat(700, 1, false);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::Active);
-    assert_eq!(pair.handle(750, exited), [], "it is not believed twice");
+    assert_eq!(
+        pair.handle(750, exited),
+        [],
+        "a second exit report is ignored"
+    );
     let effects = pair.handle(1_700, LeaseInput::Tick);
-    assert_eq!(pair.execute(&effects), 1, "silence counts as ever");
+    assert_eq!(
+        pair.execute(&effects),
+        1,
+        "the session timeout still applies"
+    );
 }
 
 #[test]
@@ -279,17 +287,21 @@ fn shutdown_is_announced_before_leaders_move() {
     let effects = pair.heartbeat(10, 1, true);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(pair.state(1), BrokerState::ShuttingDown);
-    assert_eq!(leader(&pair), Some(BrokerId(1)), "it still serves");
+    assert_eq!(
+        leader(&pair),
+        Some(BrokerId(1)),
+        "the broker is still the leader"
+    );
     assert_eq!(pair.cluster.successor(log), Some(BrokerId(2)));
     let effects = pair.heartbeat(24, 1, true);
-    assert_eq!(pair.execute(&effects), 0, "clients have a little time");
+    assert_eq!(pair.execute(&effects), 0, "clients get a grace period");
     let effects = pair.heartbeat(25, 1, true);
     assert_eq!(pair.execute(&effects), 1);
     assert_eq!(leader(&pair), Some(BrokerId(2)));
     assert_eq!(
         pair.cluster.successor(log),
         None,
-        "nobody is about to stop who leads"
+        "the new leader is not shutting down"
     );
     let may_stop =
         |effect: &LeaseEffect| matches!(effect, LeaseEffect::Response { may_stop: true, .. });

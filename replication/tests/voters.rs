@@ -142,7 +142,7 @@ impl Leader {
     fn settle(&mut self) -> Vec<VoterStep> {
         let mut steps = Vec::new();
         while let Some(step) = self.next() {
-            assert!(steps.len() < 20, "it never ends: {steps:?}");
+            assert!(steps.len() < 20, "the voters do not converge: {steps:?}");
             steps.push(step);
             match step {
                 VoterStep::Change(change) => self.execute(change),
@@ -179,7 +179,7 @@ fn one_voter_becomes_three_but_never_two() {
     assert_eq!(leader.settle(), [add_learner, promote(2), promote(3)]);
     leader.register(4, None);
     leader.settle();
-    assert_eq!(leader.voters(), [1, 2, 3], "there are enough");
+    assert_eq!(leader.voters(), [1, 2, 3], "the voter target is reached");
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn a_decommissioned_voter_is_replaced_and_then_removed() {
     assert_eq!(
         leader.settle(),
         [],
-        "it may be needed again, but is not now"
+        "an uncordoned broker is promoted only when needed"
     );
     leader.cordon(3, true);
     assert_eq!(leader.settle(), [promote(2), demote(3)]);
@@ -248,7 +248,7 @@ fn the_last_voter_is_not_removed() {
     assert_eq!(leader.settle(), []);
     leader.register(2, None);
     leader.settle();
-    assert_eq!(leader.voters(), [2], "now it can");
+    assert_eq!(leader.voters(), [2], "broker 2 replaces the cordoned voter");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn an_excluded_broker_votes_when_no_other_remains() {
         );
         leader.execute(MembershipChange::Demote(BrokerId(id)));
     }
-    assert_eq!(leader.settle(), [], "1 votes alone, as it was wanted");
+    assert_eq!(leader.settle(), [], "broker 1 remains the only voter");
     leader.cordon(1, true);
     let successor = VoterStep::TransferLeadership(BrokerId(2));
     assert_eq!(leader.settle(), [promote(2), successor, demote(1)]);
@@ -286,7 +286,7 @@ fn an_unresponsive_voter_is_replaced_after_a_long_time_only() {
     let mut leader = Leader::new(&[1, 2, 3], &[]);
     leader.fence(2);
     leader.pass(settings.replace_after_ms, &[2]);
-    assert_eq!(leader.settle(), [], "nobody stands by");
+    assert_eq!(leader.settle(), [], "no replacement is available");
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     let no_replacement = VoterSettings {
         replace_after_ms: 0,
@@ -302,7 +302,7 @@ fn an_unregistered_voter_leaves_the_quorum() {
     let mut leader = Leader::new(&[1, 2, 3], &[4]);
     leader.unregister(2);
     leader.pass(UNREGISTERED_MS - 1, &[2]);
-    assert_eq!(leader.settle(), [], "it may not have been started yet");
+    assert_eq!(leader.settle(), [], "the broker may not have started yet");
     leader.pass(1, &[2]);
     let removal = VoterStep::Change(MembershipChange::Remove(BrokerId(2)));
     assert_eq!(leader.settle(), [promote(4), removal]);
@@ -333,7 +333,7 @@ fn no_step_is_taken_during_a_change_or_by_a_non_leader() {
         target: 0,
         ..VoterSettings::default()
     });
-    assert_eq!(leader.next(), None, "people see to the voters");
+    assert_eq!(leader.next(), None, "the voters are managed manually");
 }
 
 #[test]
@@ -341,7 +341,7 @@ fn operators_add_and_remove_voters() {
     let mut leader = Leader::new(&[1, 2, 3], &[4, 5]);
     assert_eq!(leader.call(VoterChange::Add(BrokerId(4))), Ok(promote(4)));
     leader.execute(MembershipChange::Promote(BrokerId(4)));
-    assert_eq!(leader.settle(), [], "more than wanted are left alone");
+    assert_eq!(leader.settle(), [], "voters above the target are kept");
     assert_eq!(leader.call(VoterChange::Remove(BrokerId(2))), Ok(demote(2)));
     leader.execute(MembershipChange::Demote(BrokerId(2)));
     assert_eq!(leader.call(VoterChange::Remove(BrokerId(3))), Ok(demote(3)));
@@ -349,7 +349,7 @@ fn operators_add_and_remove_voters() {
     assert_eq!(
         leader.settle(),
         [promote(5)],
-        "not those who were told not to"
+        "manually removed voters are not promoted"
     );
     let successor = leader.call(VoterChange::Remove(BrokerId(1))).unwrap();
     assert!(matches!(successor, VoterStep::TransferLeadership(id) if id != BrokerId(1)));

@@ -439,7 +439,10 @@ mod tests {
         load(&cache, 7..8);
         let cached: Vec<usize> = (0..10).filter(|&n| is_present(&cache, n)).collect();
         assert_eq!(cached, [2, 3, 4, 7]);
-        assert!(cache.find(key(7), end_of(8)).is_none(), "it has grown");
+        assert!(
+            cache.find(key(7), end_of(8)).is_none(),
+            "the cached range is too short"
+        );
         let mut other = key(3);
         other.segment.log = 2;
         assert!(cache.find(other, end_of(3)).is_none());

@@ -181,7 +181,11 @@ pub(crate) struct Trailer {
 impl Trailer {
     /// Returns the position of the footer from a trailer that has not been validated.
     pub(crate) fn footer_position(block: &[u8; BLOCK_LEN]) -> u64 {
-        u64::from_le_bytes(*block[32..].first_chunk().expect("a block is longer"))
+        u64::from_le_bytes(
+            *block[32..]
+                .first_chunk()
+                .expect("the field is within the block"),
+        )
     }
 
     /// Encodes the trailer as one device block.

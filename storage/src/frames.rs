@@ -93,7 +93,11 @@ fn peek(bytes: &[u8]) -> Peek {
                 .expect("the field lies in the header"),
         )
     };
-    let base = u64::from_le_bytes(*header[BASE_AT..].first_chunk().expect("as above"));
+    let base = u64::from_le_bytes(
+        *header[BASE_AT..]
+            .first_chunk()
+            .expect("the field lies in the header"),
+    );
     Peek {
         len: u32_at(FRAME_LEN_AT) as usize,
         batch_len: u32_at(BATCH_LEN_AT) as usize,

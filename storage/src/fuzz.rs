@@ -119,7 +119,7 @@ mod tests {
         let [snapshot, footer_bytes] = with_transactions();
         assert!(
             producers::decode(&snapshot).is_ok(),
-            "a valid one to begin with"
+            "the unmodified snapshot is valid"
         );
         let footer_bytes = seal(*b"MRX2", &footer_bytes);
         let read = Footer::decode(&footer_bytes, SEED, Offset(0), Offset(0));

@@ -194,7 +194,7 @@ mod tests {
         let block = index.block_of(Offset(25), written).unwrap();
         assert_eq!((block.number, block.end), (1, written));
         let unwritten = index.block(2, written).unwrap();
-        assert!(unwritten.end < unwritten.start, "none of it is written");
+        assert!(unwritten.end < unwritten.start, "the block is unwritten");
     }
 
     #[test]

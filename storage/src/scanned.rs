@@ -100,11 +100,14 @@ mod tests {
     fn rereads_grow_the_scan_cache_up_to_its_limit() {
         let mut part = ScannedPart::for_limit(800);
         (0..10).for_each(|at| part.record_eviction(key(at * 4), 4));
-        assert!(!part.loaded(key(40), 50), "it was never there");
-        assert!(part.loaded(key(5), 50), "it was in the second");
-        assert_eq!(part.bytes(), 100, "there is no memory for more");
+        assert!(!part.loaded(key(40), 50), "the key was never cached");
+        assert!(
+            part.loaded(key(5), 50),
+            "the key is in the second evicted range"
+        );
+        assert_eq!(part.bytes(), 100, "the memory limit is reached");
         part.set_limit(8000);
-        assert!(!part.loaded(key(6), 50), "that is known by now");
+        assert!(!part.loaded(key(6), 50), "the eviction was already counted");
         assert!(part.loaded(key(8), 50));
         assert_eq!(part.bytes(), 200);
         part.set_limit(300);

@@ -284,7 +284,7 @@ mod tests {
             space.prepared(plan);
             plans += 1;
         }
-        assert_eq!(plans, 4, "until there is enough ahead");
+        assert_eq!(plans, 4, "preallocation continues up to its target");
         space.record_write(Position(8 * 4096), 4096);
         assert!(space.plan(SEGMENT).is_some() && !space.is_low());
         for n in 9..64 {
@@ -334,7 +334,7 @@ mod tests {
                     Prepare::Allocate { to, .. } => Some(to),
                 };
                 if let Some(longer) = longer {
-                    assert!(longer.0 > length, "the file would be cut");
+                    assert!(longer.0 > length, "the file would be truncated");
                     length = longer.0;
                 }
                 space.begin(plan);

@@ -348,7 +348,7 @@ mod tests {
         push(&pool, &written, 0..100, BLOCK_LEN);
         pool.set_limit(50 * BLOCK_LEN);
         let rounds = (0..100).take_while(|_| pool.trim()).count();
-        assert!(rounds > 1, "not all at once");
+        assert!(rounds > 1, "trimming is incremental");
         assert_eq!(
             cached_offsets(&waiting).len(),
             40,

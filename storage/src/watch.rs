@@ -183,7 +183,7 @@ mod tests {
             let (gate, holders, done) = (Rc::clone(&gate), Rc::clone(&holders), Rc::clone(&done));
             tasks.spawn(async move {
                 let _pass = gate.enter().await;
-                assert_eq!(holders.replace(1), 0, "two are inside");
+                assert_eq!(holders.replace(1), 0, "two tasks hold the gate");
                 yield_now().await;
                 holders.set(0);
                 done.set(done.get() + 1);

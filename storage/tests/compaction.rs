@@ -145,7 +145,7 @@ fn the_latest_record_of_each_key_keeps_its_offset() {
     assert_eq!(
         log.compaction_due(now()),
         None,
-        "the segments tell that they are clean"
+        "the segments are marked as clean"
     );
     fill(&machine, &log, 100);
     assert!(log.compaction_due(now()).is_some());
@@ -167,7 +167,7 @@ fn keys_that_exceed_memory_are_left_for_the_next_pass() {
     let mut passes = 0;
     while max_per_key(&read(&machine, &log, 0), sealed) > 1 {
         passes += 1;
-        assert!(passes < 40, "it comes to no end");
+        assert!(passes < 40, "compaction does not finish");
         compact(&machine, &log, now().0, 50 * 24);
         let newest: BTreeMap<_, _> = read(&machine, &log, 0).into_values().collect();
         let expected = (0..100).map(|key| (key, Some(300 + key)));
@@ -376,7 +376,10 @@ fn damage_aborts_a_pass_safely() {
     drop(log);
     machine.disk.flip(path, 5000, 3).unwrap();
     let (log, report) = machine.restart();
-    assert_eq!(report.damaged_at, None, "it is met when it is read");
+    assert_eq!(
+        report.damaged_at, None,
+        "the damage is detected only on read"
+    );
     let corruption_only = Compacted {
         found_corruption: true,
         ..Compacted::default()

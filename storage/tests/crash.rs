@@ -336,6 +336,6 @@ fn read_and_verify(
         log.latch_reason().is_some() || read_to >= last_write || log.durable_end().0 == end;
     assert!(
         is_complete || is_reported,
-        "{context}: {read_to} of {end}, and nobody is told"
+        "{context}: {read_to} of {end}, and no loss is reported"
     );
 }

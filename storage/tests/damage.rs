@@ -94,10 +94,7 @@ fn damage_in_a_sealed_segment_preserves_later_records() {
     let at = magic_position(&machine, &files[1].0, b"MRF1", 5);
     machine.disk.flip(&files[1].0, at + 100, 3).unwrap();
     let (log, report) = machine.restart();
-    assert_eq!(
-        report.damaged_at, None,
-        "sealed segments are not looked through"
-    );
+    assert_eq!(report.damaged_at, None, "sealed segments are not scanned");
     let reader = log.clone();
     let read = machine.run(async move {
         let mut at = Offset(0);
@@ -263,7 +260,11 @@ fn replicated_records_are_truncated_to_be_copied_again() {
         .unwrap();
     let end = first_offset(&last.0);
     assert_eq!((log.accepted_end(), log.has_damage()), (Offset(end), false));
-    assert_eq!(log.lost(), [], "nothing is lost that comes again");
+    assert_eq!(
+        log.lost(),
+        [],
+        "records that will be refetched are not reported as lost"
+    );
     check(&machine, &log, &[], end);
     machine.fill(&log, 10);
     check(&machine, &log, &[], end + 100);
@@ -363,7 +364,7 @@ fn random_damage_loses_only_affected_batches() {
         {
             assert!(
                 corrupted.contains(&base),
-                "seed {seed}: {base} is lost, hit was {corrupted:?}"
+                "seed {seed}: {base} is lost, corrupted: {corrupted:?}"
             );
         }
         assert_eq!(log.accepted_end().0, end, "seed {seed}");

@@ -145,7 +145,11 @@ async fn opening<D: Disk>(disk: &D, root: &Path, durability: Durability) {
     file.write_at(&page(disk, 1, 1), 0).await.unwrap();
     drop(file);
     let file = disk.open(&path, OpenMode::Write(durability)).await.unwrap();
-    assert_eq!(file.len().await.unwrap(), BLOCK, "opening does not cut");
+    assert_eq!(
+        file.len().await.unwrap(),
+        BLOCK,
+        "opening does not truncate"
+    );
     let reader = disk.open(&path, OpenMode::Read).await.unwrap();
     assert!(reader.write_at(&page(disk, 1, 1), 0).await.is_err());
     assert!(reader.truncate(0).await.is_err());
@@ -215,7 +219,11 @@ async fn lengths<D: Disk>(disk: &D, root: &Path, durability: Durability) {
         .await
         .unwrap();
     file.allocate(64 * BLOCK).await.unwrap();
-    assert_eq!(file.len().await.unwrap(), 0, "space is not length");
+    assert_eq!(
+        file.len().await.unwrap(),
+        0,
+        "allocation does not change the length"
+    );
     file.write_at(&page(disk, 1, 4), 0).await.unwrap();
     file.allocate(2 * BLOCK).await.unwrap();
     assert_eq!(file.len().await.unwrap(), 4 * BLOCK);

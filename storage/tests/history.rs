@@ -64,7 +64,7 @@ fn a_scan_uses_a_small_part_of_the_cache() {
     let limit = limits().read_cache_bytes as u64;
     assert!(
         bytes.len() as u64 > 2 * limit,
-        "it is longer than the cache"
+        "the log is larger than the cache"
     );
     assert!(max < limit * 7 / 8, "{max} bytes were in the cache");
     let cached_bytes = machine.storage.stats().cached_bytes;
@@ -105,7 +105,7 @@ fn damage_is_reported_only_when_reached() {
         loop {
             match reading.read(at, 10_000_000, Offset(u64::MAX)).await {
                 Ok(runs) => {
-                    at = runs.last().expect("there is more").next;
+                    at = runs.last().expect("the read returns data").next;
                     bytes_read += runs.iter().map(|run| run.as_bytes().len()).sum::<usize>();
                 }
                 Err(error) => return (bytes_read, error),

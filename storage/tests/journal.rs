@@ -320,7 +320,10 @@ fn a_crash_during_a_drain_loses_nothing() {
         crashed.disk.crash_after(point);
         let storage = crashed.storage.clone();
         let drained = async move { storage.drain_journal(0, now()).await.is_ok() };
-        assert!(crashed.tasks.block_on(drained).is_err(), "it crashed");
+        assert!(
+            crashed.tasks.block_on(drained).is_err(),
+            "the crash interrupts the drain"
+        );
         let restarted = after_crash(&crashed, point);
         drain(&restarted);
         let (log, _) = restarted.open();
@@ -387,7 +390,7 @@ fn statistics_show_journal_contents_and_their_owners() {
     assert!(before_flush.held_bytes > 1_000 && !before_flush.has_failed);
     assert_eq!(machine.storage.journal_oldest(9), [ID, OTHER]);
     assert_eq!(machine.storage.journal_oldest(1), [ID]);
-    assert!(!close_journal(&machine), "it holds something");
+    assert!(!close_journal(&machine), "the journal is not empty");
     machine.write(&log);
     assert_eq!(machine.storage.journal_oldest(9), [OTHER]);
     assert!(stats().held_bytes < before_flush.held_bytes);
@@ -409,7 +412,7 @@ fn a_closed_journal_reopens_empty() {
             machine.write(&log);
         }
         assert!(close_journal(&machine));
-        assert!(close_journal(&machine), "as often as one likes");
+        assert!(close_journal(&machine), "closing is idempotent");
         let machine = after_crash(&machine, seed);
         assert_eq!(runs(&machine), 0, "seed {seed}");
         let (log, _) = machine.open();
@@ -420,7 +423,7 @@ fn a_closed_journal_reopens_empty() {
         journal(&machine, &log);
         journal(&machine, &log);
         let machine = after_crash(&machine, seed);
-        assert_eq!(runs(&machine), 2, "what follows is found, seed {seed}");
+        assert_eq!(runs(&machine), 2, "later writes are recovered, seed {seed}");
         let (log, _) = machine.open();
         assert_eq!(
             machine.records(&log, Offset(0)),
@@ -437,7 +440,7 @@ fn a_journal_waiter_learns_when_to_write_directly() {
     assert!(log.can_join_journal() && !log.awaits_journal());
     assert!(
         log.join_journal() && log.join_journal(),
-        "it stands in line once"
+        "joining is idempotent"
     );
     assert!(log.awaits_journal() && log.volatile_bytes() > 0);
     write_journal(&machine);
@@ -575,7 +578,7 @@ fn a_failed_log_does_not_pin_journal_chunks() {
     let passed = (0..200)
         .filter(|_| append_via_journal(&machine, &other))
         .count();
-    assert!(passed > 150, "{passed} of 200 went by the journal");
+    assert!(passed > 150, "{passed} of 200 appends used the journal");
     let stats = machine.storage.journal_stats().unwrap();
     assert!(stats.relocated_bytes > 5 * 4096, "{stats:?}");
     // The journal's records of the failed log are still valid.
@@ -619,7 +622,7 @@ fn runs_of_a_removed_log_are_kept_until_released() {
     let passed = (0..100)
         .filter(|_| append_via_journal(&machine, &other))
         .count();
-    assert!(passed > 70, "{passed} of 100 went by the journal");
+    assert!(passed > 70, "{passed} of 100 appends used the journal");
     let held_bytes = || machine.storage.journal_stats().unwrap().held_bytes;
     assert!(held_bytes() > 0);
     assert_eq!(machine.storage.journal_oldest(9), [ID]);
@@ -800,7 +803,10 @@ fn killed_and_powered_off(seed: u64) -> (bool, bool) {
     machine.disk.crash_after(1);
     let storage = machine.storage.clone();
     let written = async move { storage.write_journal(now()).await };
-    assert!(machine.tasks.block_on(written).is_err(), "it is on its way");
+    assert!(
+        machine.tasks.block_on(written).is_err(),
+        "the write is in flight"
+    );
     machine.tasks.kill_all();
     let disk = machine.disk.kill(&mut fastrand::Rng::with_seed(seed));
     let machine = Machine::with_disk(disk, seed, small(), 2);
@@ -823,7 +829,7 @@ fn data_of_a_killed_broker_is_durable_before_it_is_reported() {
         plant(Some(Planted::JournalNotSynced));
         let is_noticed = (0..100).any(|seed| !killed_and_powered_off(seed).1);
         plant(None);
-        assert!(is_noticed, "a journal that is not synced loses it");
+        assert!(is_noticed, "an unsynced journal loses the write");
     }
 }
 

@@ -324,7 +324,7 @@ fn a_backward_clock_step_does_not_block_a_full_log() {
     let end = log.accepted_end().0;
     let earlier = now().0 - 60_000;
     let rejected = log.append(Timestamp(earlier), &[frame(end, None)]);
-    assert!(rejected.is_err(), "it is looked at again after a while");
+    assert!(rejected.is_err(), "the check is repeated after an interval");
     log.append(Timestamp(earlier + 1_000), &[frame(end, None)])
         .unwrap();
     machine.write(&log);

@@ -62,7 +62,10 @@ fn assert_same(leader: (&Machine, &MemoryLog), follower: (&Machine, &MemoryLog))
     assert_eq!(follower.1.producers(), leader.1.producers());
     let from = Offset(0);
     let bytes = follower.0.read_all(follower.1, from);
-    assert!(bytes == leader.0.read_all(leader.1, from), "other bytes");
+    assert!(
+        bytes == leader.0.read_all(leader.1, from),
+        "the bytes differ"
+    );
 }
 
 #[test]
@@ -271,7 +274,10 @@ fn power_loss_during_a_follower_append() {
         let end = log.durable_end().0;
         assert!(end >= acked.get(), "point {point}: lost");
         let stored = other.read_all(&log, Offset(0));
-        assert!(bytes.starts_with(&stored), "point {point}: other bytes");
+        assert!(
+            bytes.starts_with(&stored),
+            "point {point}: the bytes differ"
+        );
         if end < 360 {
             let run = leader_run(&machine, &leader_log, end, &mut random);
             log.append_replica(now(), &run).unwrap();
@@ -439,7 +445,11 @@ fn in_flight_writes_to_allocated_blocks_can_be_replicated() {
     let ends = log.ends();
     let ends = [ends.acknowledged, ends.streamable, ends.accepted];
     assert_eq!(ends, [Offset(40), Offset(60), Offset(60)]);
-    assert_eq!(log.readable_end(), Offset(40), "nobody else sees it");
+    assert_eq!(
+        log.readable_end(),
+        Offset(40),
+        "consumers see only acknowledged records"
+    );
     // It is in memory, and needs no disk.
     let sent = machine.run(async move {
         let unbounded = Offset(u64::MAX);
@@ -506,7 +516,7 @@ fn a_full_disk_does_not_roll_back_replicated_records() {
         plant(Some(Planted::TakenBackFromReplicas));
         let is_noticed = (0..20).any(rolls_back_replicated_records);
         plant(None);
-        assert!(is_noticed, "a log that does so is noticed");
+        assert!(is_noticed, "a rollback of replicated records is detected");
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) fn load(arguments: &[&str]) -> Load {
         .mode
     {
         Mode::Produce(load) | Mode::Consume(load) | Mode::E2e(load) | Mode::Mixed(load) => load,
-        _ => panic!("not a load"),
+        _ => panic!("expected a load command"),
     }
 }
 
@@ -113,7 +113,7 @@ fn the_distribution_is_complete_and_monotonic() {
 fn a_report_round_trips_through_json() {
     let report = Report::new(Kind::Produce, &load(&["produce"]), &measured());
     let json = serde_json::to_string(&report).expect("a report is JSON");
-    let parsed: Report = serde_json::from_str(&json).expect("and back");
+    let parsed: Report = serde_json::from_str(&json).expect("the report can be parsed");
     assert_eq!(parsed.to_string(), report.to_string());
     assert_eq!(parsed.ack_series, report.ack_series);
 }

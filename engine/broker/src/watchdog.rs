@@ -196,19 +196,19 @@ mod tests {
         });
         let StallEvent::Stalled(shard, activity, duration) = events.recv_timeout(TIMEOUT).unwrap()
         else {
-            panic!("it cannot go on before it has stalled");
+            panic!("expected a stall event first");
         };
         assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
         assert!(duration >= BOUND);
         noticed.send(()).unwrap();
         let StallEvent::Resumed(shard, activity, _) = events.recv_timeout(TIMEOUT).unwrap() else {
-            panic!("a stall is told once");
+            panic!("a stall is reported once");
         };
         assert_eq!((shard, activity), (ShardId(1), Work::RemoveLog.on(LOG)));
         assert_eq!(stalled_watch.stalls(), 1);
         drop(wake);
         staller.unwrap().join().unwrap();
         sleeper.unwrap().join().unwrap();
-        assert!(events.is_empty(), "one that sleeps has not stalled");
+        assert!(events.is_empty(), "a sleeping shard is not stalled");
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
-    let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
+    let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").expect("Cargo sets this variable"));
     let assets = root.join("assets");
     println!("cargo::rerun-if-changed={}", assets.display());
     println!("cargo::rerun-if-changed=build.rs");
@@ -23,7 +23,7 @@ fn main() -> io::Result<()> {
         .expect("writing to a string does not fail");
     }
     table.push_str("];\n");
-    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets this variable"));
     fs::write(out.join("assets.rs"), table)
 }
 

@@ -344,7 +344,7 @@ mod tests {
         let mut small = pin!(budget.acquire(10));
         assert!(
             small_wakes.poll(small.as_mut()).is_pending(),
-            "it stands behind the large one"
+            "the small request waits behind the large one"
         );
         assert!(
             budget.try_acquire(1).unwrap().is_none(),
@@ -354,9 +354,13 @@ mod tests {
         assert_eq!((large_wakes.count(), small_wakes.count()), (1, 0));
         let granted = large_wakes.poll(large.as_mut());
         let Poll::Ready(Ok(_large)) = granted else {
-            panic!("it fits")
+            panic!("the large request fits")
         };
-        assert_eq!(small_wakes.count(), 1, "the next is woken when it fits too");
+        assert_eq!(
+            small_wakes.count(),
+            1,
+            "the next waiter is woken if its request fits"
+        );
         assert!(matches!(
             small_wakes.poll(small.as_mut()),
             Poll::Ready(Ok(_))
@@ -400,7 +404,7 @@ mod tests {
             let mut blocked = false;
             waiting.retain_mut(|future| match wakes.poll(future.as_mut()) {
                 Poll::Ready(permit) => {
-                    assert!(!blocked, "granted behind one that waits");
+                    assert!(!blocked, "a request overtook an earlier waiter");
                     permits.push(permit.unwrap());
                     false
                 }

@@ -162,7 +162,7 @@ mod tests {
         assert!(block_on(poll_once(&mut waiting)).is_some());
         assert!(
             block_on(poll_once(notice.notified())).is_none(),
-            "a new waiter waits anew"
+            "a new waiter ignores earlier notifications"
         );
     }
 

@@ -251,7 +251,7 @@ mod tests {
         let before = Instant::now().checked_sub(MIN_WAIT);
         set_rejection_time(
             &rejected_sequences,
-            before.expect("the clock began earlier"),
+            before.expect("the clock's origin is early enough"),
         );
         for sequence in 1..=16 {
             rejected_sequences.note((), stamp(0, sequence + 1), CODE);
@@ -308,7 +308,7 @@ mod tests {
         rejected_sequences.note((), stamp(0, 0), CODE);
         assert!(!rejected_sequences.is_empty());
         let before = Instant::now().checked_sub(EXPIRES_AFTER);
-        let before = before.expect("the clock began earlier");
+        let before = before.expect("the clock's origin is early enough");
         set_rejection_time(&rejected_sequences, before);
         rejected_sequences.scanned_at.set(Some(before));
         assert!(rejected_sequences.is_empty());

@@ -249,7 +249,7 @@ mod tests {
         assert!(has_ended(&max));
         assert!(
             !has_ended(&small) && !has_ended(&large),
-            "an eighth may stay"
+            "stalled connections may keep an eighth"
         );
     }
 

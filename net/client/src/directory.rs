@@ -240,7 +240,11 @@ mod tests {
         assert_eq!(other.shard, log(1).shard(ShardCount::new(2).unwrap()));
         let serving: Vec<_> = directory.serving().iter().map(|(id, _)| id.0).collect();
         assert_eq!(serving, [1, 2]);
-        assert_eq!(directory.in_rack("far"), [BrokerId(2)], "3 does not serve");
+        assert_eq!(
+            directory.in_rack("far"),
+            [BrokerId(2)],
+            "broker 3 is not serving"
+        );
         assert!(directory.in_rack("near").is_empty());
     }
 

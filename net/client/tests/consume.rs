@@ -68,7 +68,7 @@ async fn compacted_offsets_are_skipped() {
     {
         let mut state = broker.state();
         let frames = state.logs.get_mut(&0).unwrap();
-        assert!(frames.len() > 6, "some of each kind");
+        assert!(frames.len() > 6, "the log has frames of each kind");
         let last = frames.len() - 1;
         for (at, bytes) in frames.iter_mut().enumerate() {
             let frame = Frame::check_stored(bytes, seed).unwrap();

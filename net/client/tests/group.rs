@@ -55,7 +55,7 @@ async fn fill(broker: &FakeBroker, partitions: u32, count: usize) {
 
 async fn next(consumer: &mut GroupConsumer) -> GroupRecord {
     let next = tokio::time::timeout(TIMEOUT, consumer.next()).await;
-    next.expect("a record comes").unwrap()
+    next.expect("a record arrives").unwrap()
 }
 
 async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
@@ -67,7 +67,7 @@ async fn drain(consumer: &mut GroupConsumer) -> Vec<(u32, u64)> {
     };
     tokio::time::timeout(TIMEOUT, read_all)
         .await
-        .expect("an end");
+        .expect("the consumer reaches the end");
     read
 }
 
@@ -78,7 +78,10 @@ async fn run_until(
 ) {
     let started_at = std::time::Instant::now();
     while !condition(consumer) {
-        assert!(started_at.elapsed() < TIMEOUT, "it never holds");
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "timed out waiting for the condition"
+        );
         let result = tokio::time::timeout(Duration::from_millis(10), consumer.next()).await;
         assert!(result.is_err(), "{result:?}");
     }
@@ -137,7 +140,10 @@ async fn a_member_commits_on_close_and_the_next_one_resumes() {
     assert_eq!(positions.values().sum::<u64>(), 120);
     first.close().await.unwrap();
     assert_eq!(broker.state().group.committed, positions);
-    assert!(broker.state().group.members.is_empty(), "it said goodbye");
+    assert!(
+        broker.state().group.members.is_empty(),
+        "the member left the group"
+    );
 
     let mut second = member(&broker, options()).await;
     let read = drain(&mut second).await;
@@ -193,7 +199,7 @@ async fn revoked_partitions_are_processed_and_committed_first() {
     assert!(partition_ids(&first).is_disjoint(&partition_ids(&second)));
     assert!(
         read_counts.values().all(|&times| times == 1),
-        "none was seen twice"
+        "no record was read twice"
     );
     assert_eq!(events.lines()[0], "assigned 0 1 2 3");
     assert!(
@@ -348,7 +354,11 @@ async fn an_unavailable_coordinator_is_retried() {
         broker.state().group.epochs_seen.len() > heartbeats + 4
     })
     .await;
-    assert_eq!(partition_ids(&consumer).len(), 1, "it kept its partition");
+    assert_eq!(
+        partition_ids(&consumer).len(),
+        1,
+        "the member kept its partition"
+    );
     let joins = |epochs: &[i32]| epochs.iter().filter(|&&epoch| epoch == 0).count();
     assert_eq!(joins(&broker.state().group.epochs_seen), 3);
     consumer.close().await.unwrap();

@@ -65,7 +65,7 @@ async fn records_arrive_in_order_in_batches() {
     let batches = broker.state().stamps.len();
     assert!(
         batches < 1000,
-        "{batches} batches of one record each are no batches"
+        "the records were not batched: {batches} batches"
     );
 }
 
@@ -102,7 +102,7 @@ async fn lost_acks_and_frames_cause_no_loss_or_duplicates() {
         .any(|(at, stamp)| stamps[..at].contains(stamp));
     assert!(
         resent,
-        "a batch whose acknowledgement was lost comes again as it was"
+        "a batch whose acknowledgement was lost is resent unchanged"
     );
 }
 

@@ -110,7 +110,9 @@ mod tests {
     #[test]
     fn each_version_round_trips_its_fields() {
         for version in 0..=CONSUMER_PROTOCOL_MAX_VERSION {
-            let blob = subscription().encode(version).expect("all can be left out");
+            let blob = subscription()
+                .encode(version)
+                .expect("all newer fields can be omitted");
             let mut expected = subscription();
             if version < 3 {
                 expected.rack_id = None;

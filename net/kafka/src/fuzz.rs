@@ -166,7 +166,7 @@ mod tests {
         let mut apis = (0..).zip(ApiKey::ALL);
         let (position, _) = apis
             .find(|(_, api)| **api == ApiKey::DescribeClientQuotas)
-            .expect("it is one of them");
+            .expect("ApiKey::ALL lists every API");
         encoded[0] = position;
         response(&encoded);
     }

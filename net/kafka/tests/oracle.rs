@@ -305,7 +305,7 @@ fn literal_len(text: &str) -> usize {
         }
         escaped = c == '\\' && !escaped;
     }
-    panic!("a literal without end");
+    panic!("unterminated literal");
 }
 
 /// The length of a value that may be in parentheses, up to the comma or the brace after it.

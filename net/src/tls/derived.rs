@@ -29,7 +29,7 @@ const SALT_LABEL: &str = "millrace derived password 1";
 const TOKEN_LABEL: &str = "millrace derived token 1";
 
 /// Iterations of PBKDF2-HMAC-SHA256, which take a fraction of a second at startup.
-const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("it is not zero");
+const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("the constant is not zero");
 
 /// The PKCS #8 encoding of an Ed25519 key, up to its seed (RFC 8410, section 7).
 const PKCS8_PREFIX: [u8; 16] = [

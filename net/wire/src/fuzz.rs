@@ -92,7 +92,7 @@ pub fn frames(data: &[u8]) {
         while let Ok(Some(header)) = reader.next_header() {
             let missing = reader.missing_bytes();
             let Some(frame) = reader.take_frame() else {
-                assert!(missing > 0, "a whole frame is given");
+                assert!(missing > 0, "a complete frame is returned");
                 break;
             };
             let frame = frame.concat();

@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(
             broker.advance(5_000, FAST, [FAST; 2]),
             None,
-            "it was a burst"
+            "a short latency spike is ignored"
         );
         let slow = Some(DiskFault::Slow);
         assert_eq!(

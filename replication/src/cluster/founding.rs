@@ -365,7 +365,7 @@ mod tests {
         let admits = |sender, body| local.admits(&sender, body);
         assert!(
             admits(claim(Some(FOUNDING_ID), false), &append),
-            "it is about to be told"
+            "a sender with the same founding ID is admitted"
         );
         assert!(!admits(claim(Some(OTHER), true), &append));
         assert!(!admits(claim(Some(OTHER), true), &response));
@@ -392,7 +392,7 @@ mod tests {
         assert_eq!(
             cluster.fingerprint(),
             grown.fingerprint(),
-            "nothing is different but the place"
+            "only the log index differs"
         );
         assert_ne!(cluster.fingerprint(), Cluster::default().fingerprint());
     }

@@ -302,7 +302,7 @@ mod tests {
         let first = machine.propose(set(&[1, 2]));
         machine.handle_response(first, &AlterResponse::Unknown, Timestamp(0), &SETTINGS);
         assert_eq!(machine.retry(Timestamp(9)), None);
-        let second = machine.retry(Timestamp(10)).expect("it is time");
+        let second = machine.retry(Timestamp(10)).expect("the retry is due");
         // A response to a superseded attempt.
         machine.handle_response(
             first,

@@ -129,7 +129,7 @@ impl Checker {
     /// Checks records that became durable in a log.
     pub(crate) fn became_durable(&mut self, broker: u32, from: u64, log: &SimLog) -> CheckResult {
         for offset in from.max(log.start())..log.durable() {
-            let record = log.record(offset).expect("what is durable is there");
+            let record = log.record(offset).expect("a durable record exists");
             let first = *self.durable.entry((record.epoch, offset)).or_insert(record);
             ensure!(
                 first == record,

@@ -88,8 +88,11 @@ fn no_acknowledged_record_is_lost_and_replicas_recover() {
 fn the_same_seed_gives_the_same_trace() {
     for seed in [3, 14] {
         let lines = trace(seed);
-        assert!(lines.len() > 1_000, "a history has something to tell");
+        assert!(lines.len() > 1_000, "the trace is too short");
         assert!(lines == trace(seed), "seed {seed}");
-        assert!(lines != trace(seed + 1), "another seed, another history");
+        assert!(
+            lines != trace(seed + 1),
+            "different seeds give different traces"
+        );
     }
 }

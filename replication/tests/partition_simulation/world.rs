@@ -203,7 +203,7 @@ impl World {
             let event = self
                 .events
                 .remove(&(at, sequence))
-                .expect("it was just seen");
+                .expect("the event was just found");
             self.now = at;
             if let Some(until) = self.pause_of(&event) {
                 self.schedule(until, event);
@@ -343,7 +343,10 @@ impl World {
         match effect {
             Effect::HighWatermark(Offset(watermark)) => {
                 let node = &self.nodes[id as usize];
-                let replica = node.replica.as_ref().expect("it has just spoken");
+                let replica = node
+                    .replica
+                    .as_ref()
+                    .expect("the replica just produced an effect");
                 match replica.role() {
                     Role::Leader(leader) => {
                         let epoch = leader.epoch().0;
@@ -788,7 +791,7 @@ impl World {
         let replica = node.replica.as_ref();
         let leader = replica
             .and_then(|replica| replica.as_leader())
-            .expect("it was chosen");
+            .expect("the selected node is a leader");
         if leader.admit(acks) != Admission::Accept {
             return Ok(());
         }
@@ -821,7 +824,7 @@ impl World {
         let replica = node.replica.as_ref();
         let leader = replica
             .and_then(|replica| replica.as_leader())
-            .expect("it was chosen");
+            .expect("the selected node is a leader");
         if let Some(Offset(end)) = leader.visible_end() {
             self.checker.check_reported_end(leader.epoch().0, end)?;
         }
@@ -931,7 +934,7 @@ impl World {
             return Ok(());
         };
         let node = &mut self.nodes[id as usize];
-        let replica = node.replica.as_ref().expect("it leads");
+        let replica = node.replica.as_ref().expect("the node is the leader");
         let (start, end) = (node.log.start(), replica.high_watermark().0);
         if end <= start {
             return Ok(());
@@ -983,10 +986,10 @@ impl World {
             "only {:?} are in sync after faults ended",
             self.controller.in_sync
         );
-        let leader = self.controller.leader.expect("all are in sync");
+        let leader = self.controller.leader.expect("all replicas are in sync");
         let end = self.nodes[leader as usize].log.end();
         for node in &self.nodes {
-            let replica = node.replica.as_ref().expect("it is up");
+            let replica = node.replica.as_ref().expect("the node is running");
             ensure!(
                 node.log.durable() == end && replica.high_watermark() == Offset(end),
                 "broker {} has {:?} and a high watermark of {}, the leader ends at {end}",

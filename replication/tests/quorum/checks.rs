@@ -132,7 +132,9 @@ impl Checks {
                     continue;
                 }
                 self.accepted += 1;
-                let previous = before.partition(alter.log).expect("it was changed");
+                let previous = before
+                    .partition(alter.log)
+                    .expect("an altered partition exists");
                 if (previous.partition_epoch, previous.leader_epoch)
                     != (alter.partition_epoch, alter.leader_epoch)
                 {

@@ -106,7 +106,7 @@ fn create(image: &Cluster, random: &mut fastrand::Rng) -> Command {
 
 /// Generates a leader's proposal, sometimes with invalid members.
 fn alter(image: &Cluster, log: LogId, random: &mut fastrand::Rng) -> Command {
-    let partition = image.partition(log).expect("it was listed");
+    let partition = image.partition(log).expect("the partition was listed");
     let broker = partition.leader.unwrap_or(BrokerId(1));
     let member = |broker: BrokerId| InSyncMember {
         broker,

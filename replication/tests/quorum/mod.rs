@@ -142,7 +142,7 @@ fn a_response_before_durability_is_caught() {
         || Plan::nodes(3).with_driver_fault(DriverFault::PersistsLater),
         1_000,
     );
-    println!("{}", caught.expect("it is caught"));
+    println!("{}", caught.expect("the fault is detected"));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_vote_forgotten_in_a_crash_is_caught() {
         || Plan::nodes(3).with_driver_fault(DriverFault::ForgetsVote),
         1_000,
     );
-    println!("{}", caught.expect("it is caught"));
+    println!("{}", caught.expect("the fault is detected"));
 }
 
 #[cfg(debug_assertions)]

@@ -185,7 +185,9 @@ impl World {
                 written_at: 0,
             };
             world.nodes.insert(id, node);
-            world.start(id, recovered).expect("it is a fresh disk");
+            world
+                .start(id, recovered)
+                .expect("a node starts on an empty disk");
         }
         world.after(1, Event::Propose);
         world.after(300, Event::Fault);
@@ -215,7 +217,8 @@ impl World {
     fn handle_event(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Deliver(bytes, to) => {
-                let message = Message::from_bytes(&bytes.into()).expect("it was encoded here");
+                let message =
+                    Message::from_bytes(&bytes.into()).expect("the simulator encoded the message");
                 self.input(to, Input::Message(message))
             }
             Event::Written(id, incarnation) => {
@@ -257,7 +260,7 @@ impl World {
     }
 
     fn node(&mut self, id: BrokerId) -> &mut Node {
-        self.nodes.get_mut(&id).expect("there is such a node")
+        self.nodes.get_mut(&id).expect("the node exists")
     }
 
     fn input(&mut self, id: BrokerId, input: Input) -> Result<(), String> {
@@ -369,7 +372,7 @@ impl World {
             return Ok(String::new());
         };
         let command = Command::from_bytes(bytes).map_err(|error| error.to_string())?;
-        let node = self.nodes.get_mut(&id).expect("it applies");
+        let node = self.nodes.get_mut(&id).expect("the applying node exists");
         let before = node.image.clone();
         let applied = node.image.apply(*index, &command);
         let after = node.image.clone();
@@ -506,7 +509,11 @@ impl World {
     /// Runs the leader's automatic membership changes.
     fn adjust_members(&mut self, leader: BrokerId) -> Result<(), String> {
         let node = &self.nodes[&leader];
-        let status = node.quorum.as_ref().expect("it leads").status();
+        let status = node
+            .quorum
+            .as_ref()
+            .expect("the node is the leader")
+            .status();
         let voters = Voters::new(VoterSettings::default());
         match voters.next_step(Timestamp(self.now), &node.image, &status) {
             None => Ok(()),
@@ -530,7 +537,11 @@ impl World {
         }
         let leader = self.leader().ok_or("nobody leads")?;
         let node = &self.nodes[&leader];
-        let voters = node.quorum.as_ref().expect("it leads").status();
+        let voters = node
+            .quorum
+            .as_ref()
+            .expect("the node is the leader")
+            .status();
         let voters = voters.membership.voters;
         let is_retained = |id: &BrokerId| node.image.broker(*id).is_none_or(|it| !it.cordoned);
         let has_candidate = |it: &Broker| it.state == BrokerState::Active && !it.cordoned;
@@ -621,7 +632,7 @@ impl World {
         let status = self.nodes[&leader]
             .quorum
             .as_ref()
-            .expect("it leads")
+            .expect("the node is the leader")
             .status();
         let end = self.nodes[&leader].image.to_snapshot();
         for member in status.membership.members() {

@@ -48,7 +48,7 @@ impl Scripted for Machine {
                 self.feed(input, &mut lines);
             }
         }
-        let leader = self.leader.as_ref().expect("lead comes first");
+        let leader = self.leader.as_ref().expect("the script starts with `lead`");
         lines.push(format!(
             "hw={}{} isr={} {:?}",
             leader.high_watermark(),
@@ -116,10 +116,13 @@ impl Machine {
     fn feed(&mut self, input: LeaderInput, lines: &mut Vec<String>) {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {
-            let leader = self.leader.as_mut().expect("lead comes first");
+            let leader = self.leader.as_mut().expect("the script starts with `lead`");
             let (before, mut effects) = (leader.high_watermark(), Vec::new());
             leader.handle(self.now, input, &mut effects);
-            assert!(leader.high_watermark() >= before, "it never falls");
+            assert!(
+                leader.high_watermark() >= before,
+                "the high watermark never decreases"
+            );
             for effect in effects {
                 lines.push(show(&effect));
                 if let Effect::SendFrames {
@@ -238,7 +241,7 @@ impl Machine {
         let start = self
             .leader
             .as_ref()
-            .expect("lead comes first")
+            .expect("the script starts with `lead`")
             .epoch_start();
         let last = value(words, "last").map(|last| LeaderEpoch(last.parse().unwrap()));
         let last = last.or(Some(LeaderEpoch(if end > start { 5 } else { 4 })));

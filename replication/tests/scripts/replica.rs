@@ -37,7 +37,10 @@ impl Scripted for Machine {
         } else {
             let input = self.input(words);
             let mut effects = Vec::new();
-            let replica = self.replica.as_mut().expect("open comes first");
+            let replica = self
+                .replica
+                .as_mut()
+                .expect("the script starts with `open`");
             replica.handle(self.now, input, &mut effects);
             for effect in effects {
                 if let Effect::Pull {
@@ -50,7 +53,10 @@ impl Scripted for Machine {
                 lines.push(show(&effect));
             }
         }
-        let replica = self.replica.as_ref().expect("open comes first");
+        let replica = self
+            .replica
+            .as_ref()
+            .expect("the script starts with `open`");
         let role = match replica.role() {
             Role::Idle(_) => "idle".to_owned(),
             Role::Leader(leader) => format!("leads in {}", leader.epoch()),

@@ -65,7 +65,7 @@ fn every_flipped_bit_is_rejected() {
             let checked = Frame::check_stored(&bytes, LOG.checksum_seed());
             assert!(
                 checked.is_err(),
-                "{compression}: bit {bit} was flipped unseen"
+                "{compression}: the flip of bit {bit} was not detected"
             );
             bytes[bit / 8] ^= 1 << (bit % 8);
         }

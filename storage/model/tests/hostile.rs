@@ -225,7 +225,7 @@ fn inconsistent_records_are_rejected() {
             "{body:?}"
         );
         let read: Vec<_> = batch.records(&mut scratch, LIMIT).unwrap().collect();
-        assert_eq!(read.len(), 1, "the walk ends after an error");
+        assert_eq!(read.len(), 1, "iteration ends after an error");
     }
 }
 

@@ -181,7 +181,11 @@ mod tests {
         let settings = TopicSettings::default();
         let scope = evaluate(log(5, 25), &settings, (0, 1000)).unwrap();
         assert_eq!((scope.segments.clone(), scope.clean), (0..4, 2));
-        assert_eq!(scope.dirty_from, Offset(25), "a pass ended inside of it");
+        assert_eq!(
+            scope.dirty_from,
+            Offset(25),
+            "a pass ended inside the segment"
+        );
         assert_eq!((scope.due.clean_bytes, scope.due.dirty_bytes), (200, 200));
         assert!(!scope.is_due(&settings));
         assert!(evaluate(log(5, 15), &settings, (0, 1000)).is_some_and(|s| s.is_due(&settings)));
@@ -226,8 +230,8 @@ mod tests {
         assert_eq!(
             inspect(75, 1000),
             Some(105),
-            "the second dirty one is too young until then"
+            "the second dirty segment is within the minimum lag until then"
         );
-        assert_eq!(inspect(0, 10), None, "it is due now");
+        assert_eq!(inspect(0, 10), None, "compaction is already due");
     }
 }

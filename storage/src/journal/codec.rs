@@ -455,7 +455,7 @@ mod tests {
         assert_eq!(bytes[4..8], GOLDEN_CHECKSUMS[0]);
         assert_eq!(bytes[52..56], GOLDEN_CHECKSUMS[1]);
         assert_eq!(bytes[68..72], GOLDEN_CHECKSUMS[2]);
-        let header = JournalWrite::parse(&bytes, LABEL.seed()).expect("it was just made");
+        let header = JournalWrite::parse(&bytes, LABEL.seed()).expect("the write was just encoded");
         assert_eq!(header.blocks(), 1);
         let runs = header.runs(&bytes, LABEL.seed());
         assert_eq!(runs, Ok(vec![(run(), 128..192)]));
@@ -481,7 +481,7 @@ mod tests {
     #[test]
     fn a_run_from_another_write_is_rejected() {
         let bytes = write();
-        let header = JournalWrite::parse(&bytes, LABEL.seed()).expect("it was just made");
+        let header = JournalWrite::parse(&bytes, LABEL.seed()).expect("the write was just encoded");
         // Simulates a run left by another write, such as a torn write with the same serial before a
         // restart.
         for other in [

@@ -128,7 +128,7 @@ impl WriteQueue {
     /// Adds `piece` to the write that accepts runs, and leaves another buffer in its place.
     pub(super) fn add_piece(&mut self, piece: &mut Vec<u8>) {
         let spare = self.spare_pieces.pop().unwrap_or_default();
-        let write = self.open.as_mut().expect("the piece has its place");
+        let write = self.open.as_mut().expect("a write is open for the piece");
         write.pieces.push(std::mem::replace(piece, spare));
     }
 

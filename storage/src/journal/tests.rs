@@ -28,7 +28,7 @@ impl Model {
         let label = Label { shape, id };
         let mut file = label.encode();
         file.resize(shape.bytes() as usize, 0);
-        let (_, recovered) = read_image(&file).expect("the label holds");
+        let (_, recovered) = read_image(&file).expect("the label is valid");
         Self {
             rng,
             label,
@@ -85,7 +85,7 @@ impl Model {
         let (block, is_closing) = match self.ring.closing_block() {
             Next::Runs { block, .. } => (block, true),
             Next::TailUpdate { block } => (block, false),
-            Next::Full => panic!("there is always a place"),
+            Next::Full => panic!("a closing block always fits"),
         };
         let header = JournalWrite {
             is_closing,
@@ -142,8 +142,8 @@ impl Model {
         // The padding of the last block is irrelevant.
         let is_complete = self.file[at..at + len] == bytes[..len];
         if is_complete {
-            let (_, recovered) = read_image(&self.file).expect("the label holds");
-            let last = recovered.writes.last().expect("it was just written");
+            let (_, recovered) = read_image(&self.file).expect("the label is valid");
+            let last = recovered.writes.last().expect("the data was just written");
             assert_eq!(
                 (last.serial, last.blocks.clone()),
                 (serial, block..block + blocks)
@@ -160,9 +160,12 @@ impl Model {
 
     /// Recovers the journal and checks that it has all needed writes.
     fn recover_and_check(&self) -> RecoveredJournal {
-        let (label, recovered) = read_image(&self.file).expect("the label holds");
+        let (label, recovered) = read_image(&self.file).expect("the label is valid");
         assert_eq!(label, self.label);
-        assert!(!recovered.is_damaged, "nothing was harmed: {recovered:?}");
+        assert!(
+            !recovered.is_damaged,
+            "no damage is expected: {recovered:?}"
+        );
         let tail = self
             .needed
             .first()
@@ -194,10 +197,7 @@ fn needed_runs_survive_repeated_power_loss() {
         }
         wraparounds += model.wraparounds;
     }
-    assert!(
-        wraparounds > 1_000,
-        "{wraparounds} laps are too few to mean much"
-    );
+    assert!(wraparounds > 1_000, "too few wraparounds: {wraparounds}");
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn damage_before_the_last_write_is_reported() {
         let victim = model.needed[model.rng.usize(..last)].clone();
         let at = victim.blocks.start as usize * BLOCK_LEN + model.rng.usize(..HEADER_LEN);
         model.file[at] ^= 1;
-        let (_, recovered) = read_image(&model.file).expect("the label holds");
+        let (_, recovered) = read_image(&model.file).expect("the label is valid");
         corrupted += 1;
         reported += u32::from(recovered.is_damaged);
         assert!(
@@ -227,12 +227,12 @@ fn damage_before_the_last_write_is_reported() {
         assert_eq!(
             recovered.serial,
             model.ring.serial(),
-            "what follows is found, seed {seed}"
+            "later writes are recovered, seed {seed}"
         );
     }
     assert!(
         corrupted > 50 && reported == corrupted,
-        "{reported} of {corrupted} were told"
+        "{reported} of {corrupted} corruptions were reported"
     );
 }
 
@@ -256,14 +256,14 @@ fn many_small_writes_are_found_by_reading_the_file_about_once() {
     model.ring = Ring::new(shape, &model.recover_and_check());
     for _ in 0..WRITES {
         let Next::Runs { block, .. } = model.ring.next(1, 1) else {
-            panic!("half of it is free");
+            panic!("half of the journal is free");
         };
         let bytes = model.write(1, (1, LABEL_BLOCKS));
         let at = block as usize * BLOCK_LEN;
         model.file[at..at + bytes.len()].copy_from_slice(&bytes);
         model.ring.record_write(block, 1, 1);
     }
-    let (_, recovered, read) = read_counting(&model.file).expect("the label holds");
+    let (_, recovered, read) = read_counting(&model.file).expect("the label is valid");
     assert_eq!(recovered.writes.len(), WRITES as usize);
     assert!(read <= shape.blocks() as usize, "{read} blocks");
 }

@@ -111,7 +111,7 @@ fn a_marker_between_verification_and_append_invalidates_the_guard() {
             Tv2 => ErrorCode::InvalidProducerEpoch,
         };
         assert_eq!(rejected, Err(expected));
-        assert_eq!(leader.first_unstable(), None, "nothing is left open");
+        assert_eq!(leader.first_unstable(), None, "no transaction remains open");
         assert_ne!(leader.request_guard(&batch(7, epoch, 0), version), guard);
     }
 }

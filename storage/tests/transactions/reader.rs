@@ -22,13 +22,13 @@ pub(crate) fn read_committed(
             if at >= stable {
                 assert!(
                     at == stable || at == Offset(from),
-                    "nothing above it is read"
+                    "reads stop at the last stable offset"
                 );
                 return consumed;
             }
             let runs = log.read(at, max_bytes, stable).await.unwrap();
-            let next = runs.last().expect("there is more").next;
-            assert!(next <= stable, "a batch lies across the last stable offset");
+            let next = runs.last().expect("the read returns data").next;
+            assert!(next <= stable, "a batch spans the last stable offset");
             let aborted = log.aborted_transactions(at..next).await.unwrap();
             let bytes: Vec<u8> = runs
                 .iter()

@@ -38,7 +38,7 @@ fn a_marker_above_the_high_watermark_does_not_move_the_last_stable_offset() {
     assert_eq!(
         world.last_stable(),
         1,
-        "the leader may fall, and the marker with it"
+        "an unreplicated marker can be lost with the leader"
     );
     // The marker is truncated, and the coordinator resends it.
     world.truncate(3);
@@ -57,7 +57,7 @@ fn a_marker_between_verification_and_append_leaves_nothing_open() {
         .verify_transaction(now, &stamp(2), version)
         .unwrap()
     else {
-        panic!("nothing is open");
+        panic!("no transaction is open");
     };
     let abort = TransactionMarker {
         producer: ProducerId(2),
@@ -92,7 +92,7 @@ fn a_truncation_between_verification_and_append_is_retriable() {
         .log
         .verify_transaction(world.now(), &stamp(2), TransactionFlow::Tv1);
     let Ok(Verification::Needed(guard)) = verified else {
-        panic!("nothing is open");
+        panic!("no transaction is open");
     };
     world.truncate(1);
     let frame = super::world::frame(&[1], Some(stamp(2)), true);
@@ -172,7 +172,11 @@ fn compaction_drops_aborted_records_and_ignores_marker_keys() {
         (Some(0), Some(4), Some(2))
     );
     assert!(after.iter().all(|(at, key)| before.get(at) == Some(key)));
-    assert_eq!(world.last_stable(), open_from, "what is open stays whole");
+    assert_eq!(
+        world.last_stable(),
+        open_from,
+        "an open transaction is not compacted"
+    );
     let markers = |world: &World| world.aborted(0, open_from).len();
     assert_eq!(markers(&world), 1);
     // Only the marker remains, until its own retention expires.
@@ -185,7 +189,7 @@ fn compaction_drops_aborted_records_and_ignores_marker_keys() {
     assert_eq!(
         world.read(0, 3_000).get(&4),
         Some(&2),
-        "the other's records stay"
+        "the other producer's records remain"
     );
     world.restart();
     assert_eq!(world.last_stable(), world.end());
@@ -275,7 +279,7 @@ fn twenty_thousand_open_transactions_survive_a_crash() {
             .log
             .verify_transaction(now, &stamp(id), TransactionFlow::Tv2);
         let Verification::Needed(guard) = verification.unwrap() else {
-            panic!("it is the first of its producer");
+            panic!("a producer's first batch needs verification");
         };
         let frame = super::world::frame(&[1], Some(stamp(id)), true);
         world

@@ -103,14 +103,14 @@ impl Kafka {
             mechanism: "PLAIN".to_owned(),
         };
         let Response::SaslHandshake(response) = self.call(1, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(response.error_code, 0, "{:?}", response.mechanisms);
         let request = SaslAuthenticateRequest {
             auth_bytes: format!("\0{user}\0{password}").into_bytes().into(),
         };
         let Response::SaslAuthenticate(response) = self.call(2, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         (response.error_code, response.error_message)
     }

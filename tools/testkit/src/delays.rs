@@ -33,7 +33,7 @@ pub fn create(kafka: &mut Kafka, settings: &[(&str, &str)]) {
         validate_only: false,
     };
     let Response::CreateTopics(created) = kafka.call(7, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
 }

@@ -87,7 +87,7 @@ impl Kafka {
         self.last_response_id += 1;
         assert_eq!(
             correlation_id, self.last_response_id,
-            "answers come in order"
+            "responses arrive in order"
         );
         Ok(response)
     }
@@ -104,7 +104,7 @@ impl Kafka {
             ..MetadataRequest::default()
         };
         let Response::Metadata(response) = self.call(9, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(response.topics[0].error_code, 0);
     }
@@ -131,7 +131,7 @@ impl Kafka {
             ..ProduceRequest::default()
         };
         let Response::Produce(response) = self.call(9, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
@@ -146,7 +146,7 @@ impl Kafka {
     ) -> Result<Vec<ErrorCode>, Disconnected> {
         let response = self.try_call(9, commit(group, topic, offsets, metadata))?;
         let Response::OffsetCommit(response) = response else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         let partitions = &response.topics[0].partitions;
         let code = |at: usize| ErrorCode::from_i16(partitions[at].error_code);
@@ -177,7 +177,7 @@ impl Kafka {
             ..OffsetFetchRequest::default()
         };
         let Response::OffsetFetch(response) = self.call(8, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         let group = &response.groups[0];
         assert_eq!(group.error_code, 0);

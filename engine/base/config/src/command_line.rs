@@ -520,7 +520,7 @@ mod tests {
             .unwrap()
             .task
         else {
-            panic!("another task")
+            panic!("unexpected task")
         };
         assert_eq!(
             (options.topic.len(), options.nodes, options.keep),

@@ -34,7 +34,11 @@ mod tests {
         let (release, released) = std::sync::mpsc::channel::<()>();
         let test = async {
             assert_eq!(detached(|| 7).await.unwrap(), 7);
-            assert!(detached::<()>(|| panic!("on purpose")).await.is_err());
+            assert!(
+                detached::<()>(|| panic!("intentional panic"))
+                    .await
+                    .is_err()
+            );
             assert!(poll_once(detached(move || released.recv())).await.is_none());
             quiesce().await;
         };

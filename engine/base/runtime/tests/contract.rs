@@ -54,7 +54,7 @@ fn simulate<F: Future<Output = ()> + 'static>(body: &impl Fn() -> F) {
         let ended = world.start(ProcessId(1), ShardId(0), body());
         let day = Duration::from_secs(24 * 60 * 60);
         let has_ended = world.run_until(day, || ended.has_result());
-        assert!(has_ended, "it waits for ever with seed {seed}");
+        assert!(has_ended, "the test hangs with seed {seed}");
     }
 }
 
@@ -128,7 +128,10 @@ fn a_reused_descriptor_refers_to_the_new_socket() {
             readable(number).await;
             true
         };
-        assert!(!or(readiness, timeout).await, "that was for another");
+        assert!(
+            !or(readiness, timeout).await,
+            "received the readiness event of another descriptor"
+        );
         sender.send_to(b"x", new.local_addr().unwrap()).unwrap();
         readable(number).await;
         drop(duplicate);
@@ -307,7 +310,7 @@ fn all_runnable_tasks_run_within_a_turn() {
 #[test]
 fn a_panic_in_a_blocking_job_propagates_to_the_awaiting_task() {
     run_on_all_runtimes(|| async {
-        let mut work = Box::pin(blocking(|| panic!("as it should")));
+        let mut work = Box::pin(blocking(|| panic!("intentional panic")));
         let polled = std::future::poll_fn(|cx| {
             let polled = std::panic::AssertUnwindSafe(|| work.as_mut().poll(cx));
             match std::panic::catch_unwind(polled) {
@@ -315,7 +318,7 @@ fn a_panic_in_a_blocking_job_propagates_to_the_awaiting_task() {
                 Err(_) => Poll::Ready(true),
             }
         });
-        assert!(polled.await, "nobody heard of it");
+        assert!(polled.await, "the panic was not propagated");
     });
 }
 
@@ -374,7 +377,7 @@ fn a_dropped_task_is_cancelled_and_a_detached_task_continues() {
         let ended = spawn(Class::Foreground, async move {
             sleep(MILLI).await;
             drop(dropped);
-            panic!("it was dropped");
+            panic!("intentional panic after the drop");
         });
         yield_to_all().await;
         drop::<millrace_runtime::Task<()>>(ended);
@@ -452,7 +455,11 @@ fn an_abandoned_write_goes_to_its_own_file() {
             let written = millrace_runtime::write(&next, vec![2; 4096], 0).await;
             assert_eq!(written.unwrap(), 4096);
             let (read, bytes) = millrace_runtime::read(&next, vec![0; 1 << 20], 0).await;
-            assert_eq!(read.unwrap(), 4096, "{number} was another's");
+            assert_eq!(
+                read.unwrap(),
+                4096,
+                "descriptor {number} referred to another file"
+            );
             assert!(bytes[..4096].iter().all(|byte| *byte == 2));
         }
     });
@@ -516,7 +523,7 @@ fn files_dropped_at_shutdown_are_closed() {
         // The kernel may close the file with a delay. A leaked file stays open.
         let polls = (0..10_000).take_while(|_| is_open(&path));
         let polls = polls.inspect(|_| std::thread::sleep(MILLI)).count();
-        assert!(polls < 10_000, "it stays open on {kind}");
+        assert!(polls < 10_000, "the file was not closed on {kind}");
     }
 }
 
@@ -617,7 +624,7 @@ fn an_idle_shard_sleeps() {
         let _ = take_stats();
         sleep(200 * MILLI).await;
         let ran = take_stats().ran;
-        assert!(ran < 20 * MILLI, "it ran for {ran:?}");
+        assert!(ran < 20 * MILLI, "the run time was {ran:?}");
     });
 }
 
@@ -711,7 +718,10 @@ fn a_file_is_closed_when_a_shard_drops_the_last_reference() {
         let other = std::fs::File::open(&path).unwrap();
         let mut attempts = 0..10_000;
         while other.try_lock().is_err() {
-            assert!(attempts.next().is_some(), "it stays open on {kind}");
+            assert!(
+                attempts.next().is_some(),
+                "the file was not closed on {kind}"
+            );
             std::thread::sleep(MILLI);
         }
     }

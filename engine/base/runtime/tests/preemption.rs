@@ -72,7 +72,7 @@ fn a_descheduled_thread_still_responds() {
         };
         let thread = query(None).unwrap();
         let lost = (0..REQUESTS).find(|number| query(Some((thread, *number))).is_err());
-        assert_eq!(lost, None, "this question was never answered on {kind}");
+        assert_eq!(lost, None, "this request got no response on {kind}");
         drop(sender);
         shard.unwrap().join().unwrap();
     }

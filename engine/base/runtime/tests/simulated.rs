@@ -216,8 +216,12 @@ fn a_killed_process_drops_its_tasks_and_stops() {
         assert!(first_run.is_some() && dropped.get() == first_run);
         let restarted = world.start(FIRST, SHARD, async { executor_id() });
         world.run_for(2 * SECOND);
-        assert!(other.has_result(), "the other goes on");
-        assert_ne!(restarted.take(), first_run, "it is another life");
+        assert!(other.has_result(), "the other process keeps running");
+        assert_ne!(
+            restarted.take(),
+            first_run,
+            "a restarted process has a new executor ID"
+        );
         assert!(!done.load(std::sync::atomic::Ordering::SeqCst));
     }
 }

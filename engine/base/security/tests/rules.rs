@@ -92,7 +92,7 @@ fn host_matches(host: &str, address: &str) -> bool {
         "10.0.0.1" => address == "10.0.0.1",
         "10.0.0.0/8" => address.contains("10."),
         "0:0:0:0:0:0:0:1" | "::/0" => address == "::1",
-        _ => unreachable!("it is one of the list"),
+        _ => unreachable!("all generated hosts are listed"),
     }
 }
 

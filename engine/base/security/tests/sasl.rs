@@ -288,7 +288,10 @@ fn wrong_passwords_and_unknown_users_look_alike() {
     }
     let (wrong, was_checked) = broker.plain(&mut Session::new(), ALICE, "wrong");
     let (unknown, was_checked_too) = broker.plain(&mut Session::new(), "nobody", "wrong");
-    assert!(was_checked && was_checked_too, "both take as long");
+    assert!(
+        was_checked && was_checked_too,
+        "the password check also runs for an unknown user"
+    );
     assert_eq!(rejected(&wrong), Some(&LoginFailure::WrongPassword));
     assert_eq!(rejected(&unknown), Some(&LoginFailure::UnknownUser));
     assert_eq!(wrong.message, unknown.message);
@@ -340,7 +343,7 @@ fn a_password_change_during_login_fails_the_login() {
     let verifiers = broker.verifiers();
     let progress = session.authenticate(now, b"\0bob\0p", [9; NONCE_LEN], &verifiers);
     let Progress::Check(check) = progress else {
-        panic!("nobody has logged in yet");
+        panic!("the first login needs a password check");
     };
     let checked = check.run();
     broker.set_password("bob", "new");
@@ -439,7 +442,7 @@ fn a_client_may_try_another_mechanism() {
     assert_eq!(
         response.code,
         ErrorCode::UnsupportedSaslMechanism,
-        "it is not offered here"
+        "the mechanism is not enabled"
     );
     assert_eq!(
         session.handshake(1, "SCRAM-SHA-256", &SCRAM).code,
@@ -555,7 +558,7 @@ fn reauthentication_requires_the_same_user_and_mechanism() {
     assert_eq!(
         session.principal(),
         Some(&Principal::user("bob")),
-        "until it is decided"
+        "the principal is kept until reauthentication completes"
     );
     let (response, _) = broker.authenticate(&mut session, b"n,,n=bob,r=abc");
     assert_eq!(rejected(&response), Some(&LoginFailure::MechanismChanged));
@@ -576,7 +579,7 @@ fn a_session_expires_with_its_token() {
     assert_eq!(session.principal(), Some(&Principal::user("alice")));
     assert!(
         !session.is_revoked(&broker.users, |_| false),
-        "she has no password, and needs none"
+        "the session does not depend on a password"
     );
     broker.steady_ms += 60_000;
     let after = session.admit(broker.now(), ApiKey::Produce.key(), 9);
@@ -608,7 +611,7 @@ fn a_deleted_user_loses_its_sessions() {
     broker.set_password(ALICE, "another");
     assert!(
         !session.is_revoked(&broker.users, |_| false),
-        "it goes on until its lifetime ends"
+        "the session is valid until it expires"
     );
     assert!(session.is_revoked(&Cluster::default(), |_| true));
     assert!(

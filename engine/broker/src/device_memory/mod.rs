@@ -454,7 +454,7 @@ mod tests {
             assert_eq!(
                 chunk_counts(Class::Large),
                 (7, 6),
-                "two are left of the stock"
+                "two spare chunks remain"
             );
             release_prefaulted();
             assert_eq!(chunk_counts(Class::Large), (5, 4));

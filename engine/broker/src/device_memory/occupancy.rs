@@ -163,7 +163,7 @@ mod tests {
         // Take five of the remaining eight units, then three.
         assert_eq!(occupancy.take(5), Some((1, 120)));
         assert_eq!(occupancy.take(3), Some((1, 125)));
-        assert_eq!(occupancy.take(68), Some((2, 60)), "it just fits");
+        assert_eq!(occupancy.take(68), Some((2, 60)), "the run fits exactly");
         assert_eq!((occupancy.chunks(), occupancy.free()), (3, 1));
         assert_eq!(occupancy.take(128), Some((3, 0)));
         assert_eq!(occupancy.take(1), None);

@@ -340,12 +340,12 @@ mod tests {
         assert_eq!(
             grown(now, 8 * GIB, GIB).allocated(),
             GIB - STEP,
-            "a size was said"
+            "the configured limit applies"
         );
         assert_eq!(
             grown(now, MIN_FREE, u64::MAX).allocated(),
             0,
-            "that stays free"
+            "the minimum of free memory is reserved"
         );
     }
 
@@ -375,7 +375,7 @@ mod tests {
         assert_eq!(
             shares.allocated(),
             0,
-            "a kernel that says nothing knows of nothing"
+            "nothing is allocated if available memory is unknown"
         );
     }
 
@@ -385,13 +385,18 @@ mod tests {
         let mut shares = grown(now, 4 * GIB, u64::MAX);
         let (mut free, mut at) = (0, now);
         while shares.allocated() > 0 {
-            at += shares.pause(at).expect("there is something to give back");
+            at += shares
+                .pause(at)
+                .expect("allocated memory is still monitored");
             // 4 GiB per second.
             let consumed = (at - now).as_millis() as u64 * (4 << 20);
             free = (4 * GIB - shares.allocated()).saturating_sub(consumed);
             shares.handle_sample(at, available_memory(free), Duration::ZERO);
         }
-        assert!(free > GIB / 2, "{free} bytes were left when all went back");
+        assert!(
+            free > GIB / 2,
+            "{free} bytes were free after all shares were released"
+        );
     }
 
     #[test]
@@ -449,7 +454,7 @@ mod tests {
         assert_eq!(
             shares.next(now + SHORTAGE_VALIDITY + MISSED),
             None,
-            "that was long ago"
+            "the earlier shortage has expired"
         );
     }
 

@@ -54,7 +54,7 @@ fn call(rig: &Rig, line: &str, headers: &str, body: &str) -> HttpResponse {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).unwrap();
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
-    let end = end.expect("an answer has a head");
+    let end = end.expect("a response has a header section");
     let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
     HttpResponse {
         status: head[9..12].parse().unwrap(),

@@ -57,8 +57,12 @@ async fn corruption_loses_only_the_affected_batch() {
     assert!(lost <= 1, "{lost} records are lost");
     let missing = (0_u64..).zip(&records).find(|(at, it)| it.offset.0 != *at);
     let missing = missing.map(|(at, _)| (Offset(at), Offset(at)));
-    assert_eq!(reported, Vec::from_iter(missing), "told once, of each");
-    assert_eq!(read, expected, "in their order");
+    assert_eq!(
+        reported,
+        Vec::from_iter(missing),
+        "each gap is reported once"
+    );
+    assert_eq!(read, expected, "the records are in order");
     let lost_records_dir = path.parent().unwrap().join("lost-records");
     assert_eq!(lost_records_dir.exists(), lost > 0);
 }

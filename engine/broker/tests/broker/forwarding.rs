@@ -155,7 +155,7 @@ async fn mutual_forwarding_does_not_deadlock_on_memory() {
         let log = log_of(&client, "t", partition).await;
         of_shards.entry(log.shard(shards)).or_insert(log);
     }
-    assert_eq!(of_shards.len(), 2, "both shards own something");
+    assert_eq!(of_shards.len(), 2, "both shards own a partition");
     let mut tasks = Vec::new();
     for log in of_shards.into_values() {
         let raw = connect_to_non_owner(&rig, log).await;
@@ -181,7 +181,7 @@ async fn mutual_forwarding_does_not_deadlock_on_memory() {
     }
     for task in tasks {
         let ended = tokio::time::timeout(Duration::from_secs(30), task).await;
-        ended.expect("nobody waits for ever").unwrap();
+        ended.expect("no producer hangs").unwrap();
     }
 }
 

@@ -177,7 +177,7 @@ async fn revocation_ends_streams_and_user_deletion_closes_connections() {
     assert_eq!(
         code(admin.delete_user("admin").await),
         ErrorCode::InvalidRequest,
-        "the last user stays"
+        "the last user cannot be deleted"
     );
 }
 

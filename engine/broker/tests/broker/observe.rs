@@ -98,7 +98,7 @@ async fn every_batch_is_in_the_histograms_of_its_stages() {
     assert_eq!(
         count(&json, Stage::Append),
         40,
-        "a young broker's window goes back to its start"
+        "the window of a new broker begins at its startup"
     );
     let text = body(&rig, "/hist");
     assert!(
@@ -278,7 +278,7 @@ async fn connections_are_listed_with_their_activity() {
         connections.filter(|it| it.protocol == protocol).collect()
     };
     let [entry] = by_protocol("kafka")[..] else {
-        panic!("one connection of Kafka's in {document:?}");
+        panic!("expected one Kafka connection in {document:?}");
     };
     assert_eq!(entry.peer, kafka.local_addr().unwrap().to_string());
     assert_eq!(entry.client_id.as_deref(), Some("one\ntwo\r\x1b[2J"));

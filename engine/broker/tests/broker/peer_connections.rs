@@ -166,7 +166,7 @@ async fn serve_stream(
     match reader.preface().unwrap().unwrap().kind {
         StreamKind::Control => {
             let Request::Peer(request) = message(&mut reader, &mut recv).await? else {
-                panic!("another request");
+                panic!("unexpected request");
             };
             let response = match request == REJECTED {
                 true => Response::Error(WireError {

@@ -159,7 +159,7 @@ async fn assert_is_no_peer(raw: &Raw, broker: BrokerId, cluster: ClusterId) {
     assert_eq!(
         request(raw, &Request::Metrics).await,
         ErrorCode::None,
-        "a client it is"
+        "client requests are still served"
     );
 }
 

@@ -570,7 +570,7 @@ impl Fixture {
         let applies =
             |need: &&Need| need.when == Condition::Always || sample.when.contains(&need.when);
         let needs: Vec<&Need> = needs.iter().filter(applies).collect();
-        assert!(!needs.is_empty(), "{api:?} needs something");
+        assert!(!needs.is_empty(), "{api:?} requires a permission");
         self.allow(Vec::new()).await;
         let text = self.call(sample).await;
         let is_left_out = |need: &&Need| need.rejection == DenialMode::LeftOut;
@@ -701,7 +701,7 @@ async fn each_request_requires_exactly_the_permissions_in_the_table() {
             crate::queues::create_group(&cast.admin, "q", "t").await;
         }
         let samples = samples(*api, log);
-        assert!(!samples.is_empty(), "{api:?} is asked for");
+        assert!(!samples.is_empty(), "{api:?} has a sample request");
         let missing = without_sample(*api, &samples);
         assert!(missing.is_empty(), "{api:?}: {missing:?}");
         for at in 0..samples.len() {
@@ -720,7 +720,7 @@ async fn a_revoked_permission_does_not_apply_to_a_partly_received_request() {
         panic!("topics are created by request");
     };
     let Requirement::Needs([need]) = required_native_permissions(NativeApi::CreateTopic) else {
-        panic!("it needs one right");
+        panic!("CreateTopic requires one permission");
     };
     let rules = need.any_of.iter().map(|right| create.rule(*right));
     cast.allow(rules.collect()).await;

@@ -107,8 +107,8 @@ impl Stream {
     pub(crate) async fn rejection(&mut self) -> ErrorCode {
         match self.message::<Response>().await {
             Ok((StreamKind::Control, Response::Error(error))) => ErrorCode::from_i16(error.code),
-            Ok(other) => panic!("not refused but answered: {other:?}"),
-            Err(code) => panic!("not refused but reset: {code}"),
+            Ok(other) => panic!("expected a rejection, got a response: {other:?}"),
+            Err(code) => panic!("expected a rejection, got a reset: {code}"),
         }
     }
 

@@ -63,7 +63,7 @@ async fn a_shutdown_under_load_keeps_every_acknowledged_record() {
         assert_eq!(
             stored.get(number),
             Some(&number.to_string()),
-            "acknowledged and not there"
+            "an acknowledged record is missing"
         );
     }
 }

@@ -42,7 +42,7 @@ async fn assert_all_accepted(rig: &Rig, log: LogId, shard: u8) {
         assert_eq!(
             (ack.error(), ack.base_offset.0),
             (ErrorCode::None, number),
-            "a frame waits where it finds no room"
+            "a frame waits for buffer space"
         );
     }
     sending.await.unwrap();

@@ -61,7 +61,7 @@ fn handshake(kafka: &mut Kafka, version: i16, mechanism: &str) -> (ErrorCode, Ve
     let mechanism = mechanism.to_owned();
     let Response::SaslHandshake(response) = kafka.call(version, SaslHandshakeRequest { mechanism })
     else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     (
         ErrorCode::from_i16(response.error_code),
@@ -81,7 +81,7 @@ fn create_acl(kafka: &mut Kafka, user: &str, permission: Permission) -> (ErrorCo
         permission_type: permission.number(),
     }];
     let Response::CreateAcls(mut created) = kafka.call(2, CreateAclsRequest { creations }) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let result = created.results.remove(0);
     let message = result.error_message.unwrap_or_default();
@@ -153,7 +153,7 @@ fn the_session_lifetime_is_that_of_the_listener() {
             auth_bytes: format!("\0app\0{}", password_of("app")).into_bytes().into(),
         };
         let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         let actual = (response.error_code, response.session_lifetime_ms);
         assert_eq!(actual, (0, lifetime_ms), "{name}");
@@ -231,7 +231,7 @@ fn the_last_acl_stays_if_enforcement_depends_on_it() {
         permission_type: 1,
     }];
     let Response::DeleteAcls(deleted) = admin.call(2, DeleteAclsRequest { filters }) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(deleted.filter_results[0].error_code);
     assert_eq!(code, ErrorCode::InvalidRequest);

@@ -35,7 +35,7 @@ fn each_transaction_of_a_batch_is_added_to_or_verified_separately() {
             ..Default::default()
         };
         let Response::AddPartitionsToTxn(response) = kafka.call(version, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         let results = response.results_by_transaction.iter();
         assert!(

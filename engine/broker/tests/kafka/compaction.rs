@@ -176,7 +176,10 @@ fn read_all(
         next = end_of(&data);
         all_records.extend(with_keys(&data));
     }
-    assert!(all_records.is_sorted_by(|a, b| a.0 < b.0), "offsets grow");
+    assert!(
+        all_records.is_sorted_by(|a, b| a.0 < b.0),
+        "offsets increase"
+    );
     all_records
 }
 

@@ -123,7 +123,7 @@ fn a_client_that_never_reads_costs_little_and_does_not_affect_others() {
         }
         sent += 1;
     }
-    assert!(sent < 1_000_000, "the broker must push back");
+    assert!(sent < 1_000_000, "the broker must apply backpressure");
     for number in 8..20 {
         assert_eq!(other.produce("t", 0, batch(&["y"])), number);
     }

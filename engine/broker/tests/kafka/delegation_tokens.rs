@@ -59,7 +59,7 @@ fn result<T>(code: i16, value: T) -> Result<T, ErrorCode> {
 
 fn create(kafka: &mut Kafka, request: CreateDelegationTokenRequest) -> Result<Token, ErrorCode> {
     let Response::CreateDelegationToken(token) = kafka.call(3, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     result(token.error_code, token)
 }
@@ -70,7 +70,7 @@ fn renew(kafka: &mut Kafka, token: &Token, period_ms: i64) -> Result<i64, ErrorC
         renew_period_ms: period_ms,
     };
     let Response::RenewDelegationToken(response) = kafka.call(2, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     result(response.error_code, response.expiry_timestamp_ms)
 }
@@ -81,7 +81,7 @@ fn expire(kafka: &mut Kafka, token: &Token, period_ms: i64) -> Result<i64, Error
         expiry_time_period_ms: period_ms,
     };
     let Response::ExpireDelegationToken(response) = kafka.call(2, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     result(response.error_code, response.expiry_timestamp_ms)
 }
@@ -91,7 +91,7 @@ fn count(kafka: &mut Kafka, users: Option<&[&str]>) -> Result<usize, ErrorCode> 
         owners: users.map(principals),
     };
     let Response::DescribeDelegationToken(response) = kafka.call(1, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     result(response.error_code, response.tokens.len())
 }
@@ -110,7 +110,7 @@ fn scram(rig: &Rig, token: &Token, extensions: &str) -> Option<(Kafka, i64)> {
             auth_bytes: message.into(),
         };
         let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         response
     };
@@ -326,7 +326,7 @@ fn a_token_uses_the_quota_of_its_owner() {
     );
     let request = produce_request(-1, "t", [(0, Some(batch(&[&"x".repeat(100_000)])))]);
     let Response::Produce(response) = log_in(&rig, &token).unwrap().call(9, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert!(response.throttle_time_ms > 0, "{response:?}");
 }

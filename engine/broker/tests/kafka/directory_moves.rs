@@ -82,7 +82,7 @@ impl Broker {
             validate_only: false,
         };
         let Response::CreateTopics(response) = self.kafka.call(7, request) else {
-            panic!("another response")
+            panic!("unexpected response")
         };
         ErrorCode::from_i16(response.topics[0].error_code)
     }
@@ -107,7 +107,7 @@ impl Broker {
         let Response::AlterReplicaLogDirs(response) =
             self.kafka.call(2, AlterReplicaLogDirsRequest { dirs })
         else {
-            panic!("another response")
+            panic!("unexpected response")
         };
         ErrorCode::from_i16(response.results[0].partitions[0].error_code)
     }
@@ -137,7 +137,7 @@ impl Broker {
         let Response::DescribeLogDirs(response) =
             self.kafka.call(5, DescribeLogDirsRequest { topics: None })
         else {
-            panic!("another response")
+            panic!("unexpected response")
         };
         let paths: Vec<_> = response
             .results

@@ -40,7 +40,7 @@ fn described(kafka: &mut Kafka, (kind, name): (i8, &str)) -> Described {
         include_documentation: true,
     };
     let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let result = response.results.remove(0);
     assert_eq!(result.error_code, 0, "{:?}", result.error_message);
@@ -239,7 +239,7 @@ fn invalid_settings_are_rejected_with_kafka_codes() {
         ..Default::default()
     };
     let Response::AlterConfigs(response) = kafka.call(1, replaced) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(response.responses[0].error_code);
     assert_eq!(code, ErrorCode::InvalidRequest);
@@ -265,7 +265,7 @@ fn groups_have_settings_before_they_have_members() {
         resource_types: vec![BROKER, GROUP],
     };
     let Response::ListConfigResources(listed) = kafka.call(1, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let listed = listed.config_resources.into_iter();
     let listed: Vec<_> = listed
@@ -279,7 +279,7 @@ fn groups_have_settings_before_they_have_members() {
         resource_types: vec![99],
     };
     let Response::ListConfigResources(rejected) = kafka.call(1, unknown) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(rejected.error_code, ErrorCode::UnsupportedVersion as i16);
 }

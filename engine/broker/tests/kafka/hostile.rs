@@ -159,7 +159,7 @@ fn an_unknown_api_versions_version_gets_a_v0_response() {
     let response = kafka.receive_frame().unwrap();
     let (id, response) = decode_response(ApiKey::ApiVersions, 0, response).unwrap();
     let Response::ApiVersions(response) = response else {
-        panic!("an answer to the request");
+        panic!("a response to the request");
     };
     assert_eq!(id, 5);
     let code = ErrorCode::from_i16(response.error_code);

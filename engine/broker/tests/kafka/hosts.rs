@@ -53,7 +53,7 @@ fn allow_from(admin: &mut Kafka, host: &str) {
     };
     let creations = vec![rule];
     let Response::CreateAcls(created) = admin.call(2, CreateAclsRequest { creations }) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(created.results[0].error_code, 0, "{host}: {created:?}");
 }

@@ -38,7 +38,7 @@ async fn more_topics_than_fit_a_native_message_are_created_listed_and_deleted() 
             ..CreateTopicsRequest::default()
         };
         let Response::CreateTopics(response) = kafka.call(4, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         let created = response.topics.iter().filter(|it| it.error_code == 0);
         assert!(created.map(|it| &it.name).eq(names));

@@ -69,7 +69,7 @@ pub(crate) fn deletion_of(user: &str) -> AlterUserScramCredentialsRequest {
 
 fn alter(kafka: &mut Kafka, request: AlterUserScramCredentialsRequest) -> ErrorCode {
     let Response::AlterUserScramCredentials(response) = kafka.call(0, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     ErrorCode::from_i16(response.results[0].error_code)
 }
@@ -105,7 +105,7 @@ fn the_first_user_enables_authentication_and_can_log_in() {
     let Response::DescribeUserScramCredentials(response) =
         admin.call(0, DescribeUserScramCredentialsRequest::default())
     else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let response = &response.results[0];
     let credential = &response.credential_infos[0];
@@ -138,7 +138,7 @@ fn all_failed_logins_get_the_same_response() {
         mechanism: "GSSAPI".to_owned(),
     };
     let Response::SaslHandshake(reply) = kafka.call(1, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let unsupported = ErrorCode::UnsupportedSaslMechanism as i16;
     assert_eq!(reply.error_code, unsupported);
@@ -206,7 +206,7 @@ fn an_open_cluster_requires_no_login_even_with_users() {
         mechanism: "PLAIN".to_owned(),
     };
     let Response::SaslHandshake(response) = kafka.call(1, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, ErrorCode::IllegalSaslState as i16);
     assert_eq!(set_password(&mut kafka, "admin"), ErrorCode::None);
@@ -218,9 +218,9 @@ fn an_open_cluster_requires_no_login_even_with_users() {
         ..DescribeAclsRequest::default()
     };
     let Response::DescribeAcls(rules) = kafka.call(2, every_rule) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
-    assert!(rules.resources.is_empty(), "nobody has to be let in");
+    assert!(rules.resources.is_empty(), "no ACL is needed");
     assert_eq!(kafka.topic("t").error_code, 0);
     assert_eq!(connect_as(&rig, "admin").topic("t").error_code, 0);
 }
@@ -249,7 +249,7 @@ fn rules_apply_to_anonymous_clients_when_logins_are_optional() {
             creations: vec![rule],
         };
         let Response::CreateAcls(created) = anonymous.call(2, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(created.results[0].error_code, 0, "{created:?}");
     };

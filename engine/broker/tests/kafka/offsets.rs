@@ -96,7 +96,7 @@ fn a_partition_requested_twice_is_rejected() {
         ..Default::default()
     };
     let Response::ListOffsets(response) = kafka.call(9, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let partitions = response.topics[0].partitions.iter();
     let codes = partitions.map(|it| ErrorCode::from_i16(it.error_code));
@@ -237,7 +237,7 @@ fn idempotent_producers_are_described() {
         }],
     };
     let Response::DescribeProducers(response) = kafka.call(0, request) else {
-        panic!("an answer to the request");
+        panic!("a response to the request");
     };
     let partitions = &response.topics[0].partitions;
     assert!(partitions[0].active_producers.is_empty());
@@ -347,7 +347,7 @@ fn groups_and_transactions_have_coordinators() {
             };
             let expected = if version == 0 { ErrorCode::None } else { code };
             let Response::FindCoordinator(response) = kafka.call(version, request) else {
-                panic!("an answer to the request");
+                panic!("a response to the request");
             };
             let code = match response.coordinators.first() {
                 Some(entry) => entry.error_code,

@@ -717,7 +717,7 @@ impl Fixture {
         );
         let request = CreateAclsRequest { creations: rules };
         let Response::CreateAcls(created) = self.admin.call(2, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert!(
             created.results.iter().all(|it| it.error_code == 0),
@@ -772,7 +772,7 @@ impl Fixture {
     fn check(&mut self, sample: &Sample) {
         let needs = sample.needs();
         let api = sample.request.api();
-        assert!(!needs.is_empty(), "{api:?} needs something");
+        assert!(!needs.is_empty(), "{api:?} requires a permission");
         self.allow(Vec::new());
         let (codes, is_revealed, text) = self.call(sample);
         let is_rejected = match needs
@@ -857,7 +857,7 @@ fn each_api_requires_exactly_the_permissions_in_the_table() {
         ..Default::default()
     };
     let Response::ApiVersions(served) = cast.alice.call(3, hello) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let served = served.api_keys.iter();
     let served = served.map(|it| ApiKey::from_key(it.api_key).unwrap());
@@ -885,7 +885,7 @@ fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
         ..Default::default()
     };
     let Response::Metadata(metadata) = admin.call(12, all_topics) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let topic_id = metadata.topics[0].topic_id;
     let mut cast = Fixture {

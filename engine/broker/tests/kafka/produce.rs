@@ -187,7 +187,7 @@ fn anything_but_one_valid_batch_is_rejected_with_kafka_codes() {
     assert_eq!(
         kafka.produce("t", 0, valid),
         0,
-        "nothing of all that was stored"
+        "no rejected batch was stored"
     );
 }
 
@@ -504,7 +504,7 @@ fn a_producer_has_an_id_and_an_epoch_or_neither() {
             ..Default::default()
         };
         let Response::InitProducerId(response) = kafka.call(4, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(
             ErrorCode::from_i16(response.error_code),

@@ -59,7 +59,7 @@ pub(crate) fn set_quota(
         validate_only: false,
     };
     let Response::AlterClientQuotas(response) = admin.call(1, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let response = &response.entries[0];
     assert_eq!(
@@ -186,7 +186,7 @@ fn create(kafka: &mut Kafka, version: i16, name: &str) -> (ErrorCode, bool) {
         topics,
     }) = kafka.call(version, request)
     else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(topics[0].error_code);
     (code, throttle_time_ms > 1_000_000)
@@ -207,7 +207,7 @@ fn excess_topic_changes_are_rejected_if_the_client_knows_the_error_code() {
         ..DeleteTopicsRequest::default()
     };
     let Response::DeleteTopics(response) = greedy.call(5, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(response.responses[0].error_code);
     assert_eq!((code, response.throttle_time_ms > 1_000_000), rejected);
@@ -234,7 +234,7 @@ fn request_quotas_apply_and_survive_a_restart() {
     let Response::DescribeClientQuotas(response) =
         kafka.call(1, DescribeClientQuotasRequest::default())
     else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let entries = response.entries.unwrap().into_iter().map(|mut entry| {
         let (entity, value) = (entry.entity.remove(0), entry.values.remove(0));

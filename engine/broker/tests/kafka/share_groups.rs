@@ -54,7 +54,7 @@ fn set(kafka: &mut Kafka, (resource_type, resource): (i8, &str), setting: &str) 
 fn join_and_leave(kafka: &mut Kafka, group: &str, partitions: usize) -> i32 {
     for _ in 0..6_000 {
         let Response::ShareGroupHeartbeat(joined) = kafka.call(1, join(group, "t")) else {
-            panic!("another response")
+            panic!("unexpected response")
         };
         let mut topics = joined.assignment.iter().flat_map(|it| &it.topic_partitions);
         if topics.any(|topic| topic.partitions.len() == partitions) {
@@ -73,7 +73,7 @@ fn join_and_leave(kafka: &mut Kafka, group: &str, partitions: usize) -> i32 {
 /// Returns the start offset and lag of each partition.
 fn progress(kafka: &mut Kafka, group: &str) -> Vec<(i64, i64)> {
     let Response::DescribeShareGroupOffsets(response) = kafka.call(1, offsets(group, None)) else {
-        panic!("another response")
+        panic!("unexpected response")
     };
     assert_eq!(response.groups[0].error_code, 0);
     let partitions = response.groups[0]
@@ -161,7 +161,7 @@ fn every_member_gets_a_part_of_each_topic() {
                 ..join("g", "t")
             };
             let Response::ShareGroupHeartbeat(joined) = kafka.call(1, request) else {
-                panic!("another response")
+                panic!("unexpected response")
             };
             joined.assignment.map(|it| it.topic_partitions.len())
         });
@@ -323,7 +323,7 @@ fn an_id_belongs_to_one_type_of_group_until_it_is_deleted() {
         ..Default::default()
     };
     let Response::DescribeGroups(described) = kafka.call(5, describe) else {
-        panic!("another response")
+        panic!("unexpected response")
     };
     assert_eq!(described.groups[0].group_state, "Dead");
     let fetch = OffsetFetchRequest {

@@ -28,7 +28,7 @@ fn a_standalone_broker_is_a_quorum_of_one() {
         }],
     };
     let Response::DescribeQuorum(response) = kafka.call(2, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0, "{response:?}");
     let partition = &response.topics[0].partitions[0];
@@ -40,7 +40,7 @@ fn a_standalone_broker_is_a_quorum_of_one() {
     let broker_id = partition.leader_id;
     let Response::UnregisterBroker(response) = kafka.call(0, UnregisterBrokerRequest { broker_id })
     else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(
         ErrorCode::from_i16(response.error_code),
@@ -63,7 +63,7 @@ fn reassignments_and_elections_change_nothing() {
             ..Default::default()
         };
         let Response::AlterPartitionReassignments(response) = kafka.call(1, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         ErrorCode::from_i16(response.responses[0].partitions[0].error_code)
     };
@@ -74,7 +74,7 @@ fn reassignments_and_elections_change_nothing() {
     assert_eq!(reassign(None), ErrorCode::NoReassignmentInProgress);
     let list_all = ListPartitionReassignmentsRequest::default();
     let Response::ListPartitionReassignments(response) = kafka.call(0, list_all) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!((response.error_code, response.topics), (0, vec![]));
     for (election_type, code) in [(0, 0), (1, 0), (7, ErrorCode::InvalidRequest as i16)] {
@@ -84,7 +84,7 @@ fn reassignments_and_elections_change_nothing() {
             ..Default::default()
         };
         let Response::ElectLeaders(response) = kafka.call(2, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         assert_eq!(
             (response.error_code, response.replica_election_results),
@@ -129,7 +129,7 @@ fn an_unset_setting_can_be_deleted() {
             validate_only: false,
         };
         let Response::IncrementalAlterConfigs(response) = kafka.call(1, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         ErrorCode::from_i16(response.responses[0].error_code)
     };

@@ -189,7 +189,7 @@ fn settings(kafka: &mut Kafka, topic: &str) -> BTreeMap<String, Option<String>> 
         ..Default::default()
     };
     let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let configs = response.results.remove(0).configs.into_iter();
     let overrides = configs.filter(|config| config.config_source == TOPIC_SOURCE);
@@ -273,7 +273,7 @@ fn committed(kafka: &mut Kafka, group: &str) -> Value {
         ..Default::default()
     };
     let Response::OffsetFetch(mut response) = kafka.call(8, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let mut offsets = BTreeMap::new();
     for topic in response.groups.remove(0).topics {

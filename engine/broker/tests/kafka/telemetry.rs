@@ -30,7 +30,7 @@ fn offers_telemetry(kafka: &mut Kafka) -> bool {
         ..Default::default()
     };
     let Response::ApiVersions(response) = kafka.call(3, hello) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let key = ApiKey::PushTelemetry.key();
     response.api_keys.iter().any(|api| api.api_key == key)
@@ -42,7 +42,7 @@ fn call(
 ) -> GetTelemetrySubscriptionsResponse {
     let request = GetTelemetrySubscriptionsRequest { client_instance_id };
     let Response::GetTelemetrySubscriptions(response) = kafka.call(0, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0);
     response
@@ -79,7 +79,7 @@ fn clients_push_subscribed_metrics() {
     let mut kafka = connect(&rig);
     assert!(
         !offers_telemetry(&mut kafka),
-        "nobody wants to know anything"
+        "telemetry is not offered without a subscription"
     );
     for (name, value) in [
         ("metrics", "org.apache.kafka.producer.record"),
@@ -109,7 +109,7 @@ fn clients_push_subscribed_metrics() {
             metrics: Bytes::from(metrics),
         };
         let Response::PushTelemetry(response) = kafka.call(0, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         ErrorCode::from_i16(response.error_code)
     };

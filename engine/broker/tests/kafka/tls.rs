@@ -148,7 +148,7 @@ impl TlsClient {
             auth_bytes: auth_bytes.into(),
         };
         let Response::SaslAuthenticate(response) = self.call(2, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!((response.error_code, response.error_message), (0, None));
     }
@@ -168,7 +168,7 @@ fn both_kinds_of_clients_share_the_port_and_records() {
             let response = metadata(secured.call(12, MetadataRequest::default()));
             assert_eq!(
                 response.brokers[0].host, "localhost",
-                "by the name it has called"
+                "the advertised host is the name that the client used"
             );
             for at in 0..3 {
                 let request = produce_request(-1, "t", [(index, Some(batch(&[&long])))]);

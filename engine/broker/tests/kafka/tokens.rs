@@ -76,7 +76,7 @@ fn handshake(kafka: &mut Kafka) -> (i16, Vec<String>) {
         mechanism: MECHANISM.to_owned(),
     };
     let Response::SaslHandshake(response) = kafka.call(1, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     (response.error_code, response.mechanisms)
 }
@@ -86,7 +86,7 @@ fn authenticate(kafka: &mut Kafka, message: String) -> SaslAuthenticateResponse 
         auth_bytes: message.into_bytes().into(),
     };
     let Response::SaslAuthenticate(response) = kafka.call(2, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     response
 }

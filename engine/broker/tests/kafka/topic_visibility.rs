@@ -44,7 +44,7 @@ fn add_acl(
         }],
     };
     let Response::CreateAcls(created) = admin.call(3, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(created.results[0].error_code, 0);
 }
@@ -63,7 +63,7 @@ fn settle(kafka: &mut Kafka, member_epoch: &mut i32) -> Vec<String> {
             ..Default::default()
         };
         let Response::ConsumerGroupHeartbeat(response) = kafka.call(1, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         assert_eq!(response.error_code, 0, "{response:?}");
         *member_epoch = response.member_epoch;
@@ -73,7 +73,7 @@ fn settle(kafka: &mut Kafka, member_epoch: &mut i32) -> Vec<String> {
         ..Default::default()
     };
     let Response::ConsumerGroupDescribe(described) = kafka.call(0, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(described.groups[0].error_code, 0, "{described:?}");
     let target = &described.groups[0].members[0].target_assignment;
@@ -125,7 +125,7 @@ fn describe(kafka: &mut Kafka) -> DescribedTransaction {
         transactional_ids: vec!["till".to_owned()],
     };
     let Response::DescribeTransactions(mut response) = kafka.call(0, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     response.transaction_states.remove(0)
 }
@@ -164,7 +164,7 @@ fn one_denied_topic_keeps_all_partitions_out_of_the_transaction() {
             ..Default::default()
         };
         let Response::AddPartitionsToTxn(response) = alice.call(3, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         let topics = response.results_by_topic.into_iter();
         let codes = topics.map(|it| it.results_by_partition[0].partition_error_code);

@@ -75,7 +75,11 @@ fn a_second_broker_on_the_same_directory_reports_the_lock_holder() {
     let (code, out, _) = output(millrace(dir.path()).arg("check"));
     assert_eq!(code, Some(3));
     assert!(out.contains("in use by another broker"), "{out}");
-    assert_eq!(broker.terminate().code(), Some(0), "it goes on undisturbed");
+    assert_eq!(
+        broker.terminate().code(),
+        Some(0),
+        "the running broker is unaffected"
+    );
 }
 
 #[test]
@@ -213,7 +217,7 @@ fn configs(kafka: &mut Kafka, resource_type: i8, name: &str) -> BTreeMap<String,
         include_documentation: false,
     };
     let Response::DescribeConfigs(mut response) = kafka.call(4, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let result = response.results.remove(0);
     assert_eq!(result.error_code, 0, "{:?}", result.error_message);
@@ -239,7 +243,7 @@ fn set_level(kafka: &mut Kafka, logger: &str, level: Option<&str>) -> ErrorCode 
         ..Default::default()
     };
     let Response::IncrementalAlterConfigs(response) = kafka.call(1, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     ErrorCode::from_i16(response.responses[0].error_code)
 }

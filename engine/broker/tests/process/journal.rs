@@ -50,7 +50,7 @@ impl AcknowledgedValues {
             let offset = u64::try_from(partition.base_offset).unwrap();
             let values = self.values.entry(partition.index).or_default();
             let before = values.insert(offset, value.to_owned());
-            assert_eq!(before, None, "an offset is given once");
+            assert_eq!(before, None, "an offset is assigned once");
         }
     }
 

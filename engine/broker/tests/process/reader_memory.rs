@@ -78,8 +78,10 @@ fn readers_use_free_memory_and_release_it() {
     });
     assert!(metric(&broker, "reader_memory_bytes") >= 28 * MIB);
     set_available_memory(&kernel, 0);
-    eventually("it shrinks", || metric(&broker, "tail_bytes") <= 32 * MIB);
-    eventually("all is given back", || {
+    eventually("the tail shrinks", || {
+        metric(&broker, "tail_bytes") <= 32 * MIB
+    });
+    eventually("all memory is released", || {
         metric(&broker, "reader_memory_bytes") == 0
     });
     assert!(metric(&broker, "reader_memory_returned_to_machine_bytes_total") >= 28 * MIB);

@@ -35,11 +35,11 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
             if keyword == "TYPE" {
                 assert!(
                     !families.contains_key(name),
-                    "{name} is one family in one place"
+                    "the family {name} is contiguous"
                 );
                 current = name.to_owned();
             }
-            assert_eq!(current, name, "metadata of a family stand together");
+            assert_eq!(current, name, "the metadata of a family is contiguous");
             let family = families.entry(current.clone()).or_default();
             assert!(family.samples.is_empty(), "metadata come before samples");
             match keyword {
@@ -173,7 +173,7 @@ fn the_text_follows_the_specification() {
         );
         assert!(
             !name.ends_with("_total"),
-            "{name}: the suffix is of the sample"
+            "{name}: the suffix belongs to the sample name"
         );
         assert!(family.help.ends_with('.'), "{name} has help");
         let unit = &family.unit;

@@ -147,7 +147,10 @@ mod tests {
     fn bit_flips_and_truncations_are_detected() {
         let bytes = encode(*b"MRQS", Offset(7), b"state");
         assert_eq!(decode(*b"MRQS", &bytes).unwrap().bytes, &b"state"[..]);
-        assert!(decode(*b"MRSN", &bytes).is_err(), "another use");
+        assert!(
+            decode(*b"MRSN", &bytes).is_err(),
+            "the magic number differs"
+        );
         for bit in 0..8 * (HEADER_LEN + 5) {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

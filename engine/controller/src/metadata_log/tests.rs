@@ -187,10 +187,7 @@ fn a_crash_at_any_point_leaves_a_prefix_of_a_write() {
             disk = disk.crash(&mut random);
         }
     }
-    assert!(
-        crashes > HISTORIES as usize,
-        "the disk does stop: {crashes}"
-    );
+    assert!(crashes > HISTORIES as usize, "too few crashes: {crashes}");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn a_broker_is_drained_as_fast_as_its_replicas_are_copied() {
     let created = request(&world, at, create("orders", 1, PARTITIONS, 3));
     assert_eq!(created, Ok(CommandResult::Done));
     let share = replica_count(&image(&world, at), leaving);
-    assert!(share >= 40, "{share} replicas are nothing to speak of");
+    assert!(share >= 40, "too few replicas: {share}");
     decommission(&world, at, leaving.0);
     let started_at = world.now();
     while replica_count(&image(&world, at), leaving) > 0 {

@@ -24,16 +24,13 @@ pub(super) fn start_cluster(seed: u64) -> World {
 }
 
 pub(super) fn wait_until_serving(world: &World) {
-    world.until(
-        "every broker serves, and knows it of every other",
-        |world| {
-            world.nodes.values().all(|node| {
-                let cluster = node.image().cluster;
-                world.nodes.keys().all(|id| cluster.is_active(*id))
-                    && node.image().broker_epoch.is_some()
-            })
-        },
-    );
+    world.until("every broker sees all brokers as serving", |world| {
+        world.nodes.values().all(|node| {
+            let cluster = node.image().cluster;
+            world.nodes.keys().all(|id| cluster.is_active(*id))
+                && node.image().broker_epoch.is_some()
+        })
+    });
 }
 
 /// Returns the broker that considers itself the quorum leader.
@@ -51,7 +48,7 @@ pub(super) fn leader(world: &World) -> BrokerId {
         |(_, status): &(BrokerId, crate::ControllerStatus)| status.quorum.role == RoleName::Leader;
     let mut leaders: Vec<_> = statuses.filter(is_leader).collect();
     leaders.sort_by_key(|(_, status)| status.quorum.term);
-    leaders.last().expect("somebody leads").0
+    leaders.last().expect("a leader is elected").0
 }
 
 pub(super) fn other_than(world: &World, id: BrokerId) -> BrokerId {
@@ -136,7 +133,7 @@ fn a_leader_is_elected_and_every_broker_accepts_changes() {
             let metadata = image(&world, at);
             assert!(
                 metadata.topic_by_name(&name).is_some(),
-                "answered when it is seen"
+                "the change is visible before the response"
             );
             let duplicate = request(&world, at, create(&name, 90 + id, 6, 3));
             assert_eq!(duplicate, Err(ErrorCode::TopicAlreadyExists));
@@ -221,7 +218,7 @@ fn a_dead_leader_is_replaced_and_fenced() {
             request(&world, at, create("more", 2, 3, 2)),
             Ok(CommandResult::Done)
         );
-        world.until("nothing is led by the dead", |world| {
+        world.until("the killed broker leads no partition", |world| {
             !leaders(&image(world, at)).contains(&Some(dead))
         });
         let elapsed = world.now() - started_at;
@@ -260,7 +257,7 @@ fn failover_time_ms(seed: u64, kills_leader: bool, reports_closed_ports: bool) -
     assert!(leaders(&image(&world, at)).contains(&Some(dead)));
     world.kill(dead);
     let started_at = world.now();
-    world.until("nothing is led by the dead", |world| {
+    world.until("the killed broker leads no partition", |world| {
         !leaders(&image(world, at)).contains(&Some(dead))
     });
     world.now() - started_at
@@ -279,7 +276,7 @@ fn a_broker_with_a_closed_port_is_fenced_immediately() {
         with_reports.sort_unstable();
         assert!(
             with_reports[10] * 3 < silent[10] && with_reports[10] < 300,
-            "virtual milliseconds, leads {kills_leader}: told {with_reports:?}, silent {silent:?}"
+            "virtual ms, leader killed {kills_leader}: reported {with_reports:?}, silent {silent:?}"
         );
     }
 }
@@ -331,7 +328,7 @@ fn a_change_outlives_the_leader_that_received_it() {
         let response = world.spawn(async move { client.request(create("orders", 1, 3, 3)).await });
         world.advance(i64::try_from(seed % 10).unwrap());
         world.kill(victim);
-        world.until("an answer", |_| response.borrow().is_some());
+        world.until("a response", |_| response.borrow().is_some());
         assert_eq!(
             response.take().unwrap(),
             Ok(CommandResult::Done),
@@ -369,7 +366,7 @@ fn a_lagging_broker_installs_a_snapshot_and_its_shards_miss_nothing() {
     let max_changes = images.iter().map(|it| it.changes.len()).max();
     assert!(
         max_changes > Some(50),
-        "one image brought most of it: {max_changes:?}"
+        "one image contains most changes: {max_changes:?}"
     );
     world.kill(lagging);
     world.start(lagging);
@@ -404,7 +401,7 @@ fn a_broker_leads_nothing_when_its_shutdown_is_approved() {
         world.start(stopping_broker);
         wait_until_serving(&world);
         let in_sync = sync_all(&world);
-        assert!(in_sync > 0, "it joins the in-sync sets again");
+        assert!(in_sync > 0, "the broker rejoins the ISRs");
         world.until("leaders move back", |world| {
             let cluster = image(world, at);
             let orders = cluster.topic_by_name("orders").unwrap();
@@ -643,7 +640,10 @@ fn acknowledged_changes_are_never_lost() {
         }
         answered_in_all += acknowledged.len();
     }
-    assert!(answered_in_all > 60, "changes are made: {answered_in_all}");
+    assert!(
+        answered_in_all > 60,
+        "too few acknowledged changes: {answered_in_all}"
+    );
 }
 
 #[test]

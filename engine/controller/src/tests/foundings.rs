@@ -67,21 +67,25 @@ fn two_clusters_with_the_same_id_stay_separate() {
             assert_eq!(
                 image(&world, BrokerId(1)).brokers().len(),
                 1,
-                "nobody joins"
+                "no broker joins"
             );
             let created = request(
                 &world,
                 BrokerId(1),
                 create(&format!("t{round}"), 9 + round, 1, 1),
             );
-            assert_eq!(created, Ok(CommandResult::Done), "each goes on");
+            assert_eq!(
+                created,
+                Ok(CommandResult::Done),
+                "each cluster stays available"
+            );
             world.stop(BrokerId(order[round as usize]));
             start(&mut world, [order[round as usize]]);
         }
         world.advance(4_000);
         assert!(
             compare_clusters(&world, 2).contains(&(1, false)),
-            "{seed}: it is said"
+            "{seed}: the mismatch is reported"
         );
         assert!(compare_clusters(&world, 2).contains(&(3, true)));
     }
@@ -138,10 +142,10 @@ fn an_older_cluster_gets_a_founding_id_after_a_full_upgrade() {
             assert_eq!(
                 created,
                 Ok(CommandResult::Done),
-                "{seed}: it goes on meanwhile"
+                "{seed}: the cluster stays available"
             );
         }
-        world.until("the founding is known", |world| {
+        world.until("all brokers have a founding ID", |world| {
             (1..=3).all(|id| founding_id(world, id).is_some())
         });
         wait_for_convergence(&world);

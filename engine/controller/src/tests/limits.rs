@@ -13,7 +13,7 @@ fn submit_all(world: &World, at: BrokerId, requests: Vec<ClusterRequest>) -> Vec
         world.spawn(async move { client.request(request).await })
     };
     let responses: Vec<_> = requests.into_iter().map(begin).collect();
-    world.until("all are answered", |_| {
+    world.until("all requests have a response", |_| {
         responses.iter().all(|it| it.borrow().is_some())
     });
     let responses = responses.iter().map(|it| it.take().unwrap());
@@ -80,7 +80,7 @@ fn the_level_rises_on_demand_and_a_large_state_reaches_a_new_broker_and_survives
     };
     request(&world, at, grow).unwrap();
     world.kill(at);
-    world.until("it is fenced", |world| {
+    world.until("the broker is fenced", |world| {
         world
             .nodes
             .keys()

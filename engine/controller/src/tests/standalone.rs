@@ -72,10 +72,7 @@ fn many_changes_share_a_write() {
     });
     assert_eq!(world.nodes[&BROKER].image().cluster.topics().len(), 100);
     let points = world.disks[&BROKER].io_points() - before;
-    assert!(
-        points < 100,
-        "100 topics took {points} operations of the disk"
-    );
+    assert!(points < 100, "100 topics took {points} disk operations");
 }
 
 /// Awaits all futures concurrently.

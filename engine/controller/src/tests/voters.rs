@@ -42,7 +42,7 @@ fn wait_for_voters(world: &World, at: BrokerId, voters: &[u32]) {
         }
         assert!(
             world.now() < started_at + 60_000,
-            "{voters:?} never vote: {report:?}"
+            "{voters:?} did not become the voters: {report:?}"
         );
         world.advance(100);
     }
@@ -93,7 +93,7 @@ fn a_standalone_broker_grows_into_a_cluster() {
         assert_eq!(
             members(&view(&world, BROKER_1).unwrap(), false),
             [2],
-            "two are no better than one"
+            "the second broker remains a learner"
         );
         join(&mut world, 3, &[1]);
         wait_until_serving(&world);
@@ -184,7 +184,7 @@ fn decommissioned_voters_are_replaced_the_leader_too() {
         let learners = members(&report, false);
         assert!(
             learners.is_empty(),
-            "who is struck off does not learn: {learners:?}"
+            "an unregistered broker is not a learner: {learners:?}"
         );
         // The quorum tolerates one more failure.
         let dead = leader(&world);
@@ -331,7 +331,7 @@ fn a_journal_failure_fences_the_broker_and_its_partitions_fail_over() {
         wait_for_convergence(&world);
         world.disks[&fails].fail(Operation::Write, 0);
         let _ = request(&world, at, create("more", 2, 1, 2));
-        world.until("it is fenced, and leads nothing", |world| {
+        world.until("the broker is fenced and leads no partition", |world| {
             let cluster = image(world, at);
             cluster.broker(fails).unwrap().state == BrokerState::Fenced
                 && leaders(&cluster)

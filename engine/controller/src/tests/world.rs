@@ -447,7 +447,7 @@ impl World {
         future: impl Future<Output = T> + 'static,
     ) -> T {
         let response = self.spawn(future);
-        self.until("an answer", |_| response.borrow().is_some());
+        self.until("a response", |_| response.borrow().is_some());
         response.take().unwrap()
     }
 

@@ -200,7 +200,10 @@ impl World {
                 .iter()
                 .chain(current.pending_revocation.iter())
             {
-                assert!(owned.insert(partition), "{id} holds what another holds");
+                assert!(
+                    owned.insert(partition),
+                    "{id} owns a partition of another member"
+                );
             }
         }
     }
@@ -489,7 +492,7 @@ impl World {
         assert_eq!(
             due,
             self.group.members().len() < before,
-            "a deadline is a deadline"
+            "a member expires exactly when its deadline has passed"
         );
     }
 

@@ -124,7 +124,7 @@ impl Fixture {
             ..
         } = outcome.unwrap().response
         else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         (*epoch, *owned) = (member_epoch, assignment.unwrap());
         let is_allowed =

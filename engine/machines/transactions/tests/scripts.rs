@@ -142,7 +142,7 @@ fn request(verb: &str, words: &[&str]) -> Request {
         ("describe", [id]) => Request::Describe {
             transactional_id: (*id).to_owned(),
         },
-        other => panic!("{other:?} is no command"),
+        other => panic!("unknown command {other:?}"),
     }
 }
 
@@ -162,7 +162,7 @@ fn set(settings: &mut TransactionSettings, change: &str) {
         "expiration" => settings.expiration_ms = number.into(),
         "max-ids" => settings.max_ids = number,
         "max-write" => settings.max_write_bytes = value.parse().unwrap(),
-        other => panic!("{other} is no setting"),
+        other => panic!("unknown setting {other}"),
     }
 }
 

@@ -61,7 +61,7 @@ fn at(state: TransactionState, flow: Flow) -> (Shell, Producer) {
     };
     shell.holds_markers = state.is_ending();
     let Response::Ended(next) = shell.call(end(ID, holder, outcome, flow)) else {
-        panic!("it ends");
+        panic!("expected Response::Ended");
     };
     (shell, next)
 }
@@ -222,7 +222,7 @@ fn new_producers_start_at_epoch_0() {
         init("tx-b", producer(77, 5)),
     ] {
         let Response::Initialized(it) = shell.call(request) else {
-            panic!("it begins");
+            panic!("expected Response::Initialized");
         };
         assert!(it.epoch.0 == 0 && !observed.contains(&it.id));
         observed.push(it.id);
@@ -267,15 +267,23 @@ fn init_producer_id_after_a_transaction() {
             assert_eq!(
                 code(&shell.call(init(ID, now))),
                 FENCED,
-                "it was taken over"
+                "the previous producer is fenced"
             );
             let second = initialized(&mut shell, ID, first);
             assert_eq!(second, next(2)(now));
             if fails_over {
                 shell.fail_over();
             }
-            assert_eq!(initialized(&mut shell, ID, first), second, "it is a repeat");
-            assert_eq!(initialized(&mut shell, ID, first), second, "and again");
+            assert_eq!(
+                initialized(&mut shell, ID, first),
+                second,
+                "a retry is idempotent"
+            );
+            assert_eq!(
+                initialized(&mut shell, ID, first),
+                second,
+                "a second retry is idempotent"
+            );
             for other in [
                 now,
                 producer(now.id.0, now.epoch.0 + 9),
@@ -362,7 +370,7 @@ fn epoch_exhaustion_changes_the_producer_id() {
         assert_eq!(
             initialized(&mut it, ID, last),
             next,
-            "a repeat over the change"
+            "a retry after failover is idempotent"
         );
 
         for fails_over in [false, true] {
@@ -371,7 +379,7 @@ fn epoch_exhaustion_changes_the_producer_id() {
             it.call(Request::Add(join(ID, last, &[("t", 0)])));
             it.holds_markers = true;
             let Response::Ended(next) = it.call(end(ID, last, Outcome::Commit, flow)) else {
-                panic!("it ends");
+                panic!("expected Response::Ended");
             };
             assert_eq!(new(next), flow == Flow::Tv2);
             if fails_over {

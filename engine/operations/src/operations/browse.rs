@@ -123,8 +123,8 @@ pub struct RecordPage {
     pub records: VecDeque<Record>,
     /// The offset where the read started. `floor` is the lowest offset that a backward read can
     /// reach.
-    #[serde(with = "as_text")]
-    pub begun: Offset,
+    #[serde(rename = "begun", with = "as_text")]
+    pub start: Offset,
     #[serde(with = "as_text")]
     pub floor: Offset,
     /// The offset at which to continue.
@@ -323,7 +323,7 @@ impl Reader {
             remaining_bytes: MAX_PAGE_BYTES,
             floor,
             page: RecordPage {
-                begun: next,
+                start: next,
                 floor,
                 next,
                 ..RecordPage::default()

@@ -289,7 +289,7 @@ mod tests {
         let mut items = vec!["a", "secret", "b", "secret"];
         let DeniedItems::Positions(rejected) = remove_denied(&mut items, |it| *it == "secret")
         else {
-            panic!("something was refused");
+            panic!("expected denied items");
         };
         assert_eq!(items, ["a", "b"]);
         let codes = merge_codes(

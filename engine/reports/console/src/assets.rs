@@ -203,7 +203,7 @@ mod tests {
             ("../Cargo.toml", "../"),
         ] {
             let page = find(path);
-            let text = String::from_utf8(page.bytes.into_owned()).expect("it is UTF-8");
+            let text = String::from_utf8(page.bytes.into_owned()).expect("the page is UTF-8");
             assert!(
                 text.contains(&format!("<base href=\"{base}\">")),
                 "{path}: {text}"
@@ -230,9 +230,12 @@ mod tests {
         let mut text = Vec::new();
         flate2::read::GzDecoder::new(&*packed)
             .read_to_end(&mut text)
-            .expect("it was just packed");
+            .expect("the page was just compressed");
         assert_eq!(text, *page.bytes);
-        assert!(matches!(page.gzip(), Cow::Borrowed(_)), "it is packed once");
+        assert!(
+            matches!(page.gzip(), Cow::Borrowed(_)),
+            "the page is compressed once"
+        );
         assert_ne!(page.tag(), find("elsewhere/x").tag());
     }
 

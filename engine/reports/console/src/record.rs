@@ -238,9 +238,9 @@ mod tests {
 
     #[test]
     fn long_numbers_are_strings() {
-        let json = serde_json::to_string(&Long(u64::MAX)).expect("it is a string");
+        let json = serde_json::to_string(&Long(u64::MAX)).expect("the number can be serialized");
         assert_eq!(json, "\"18446744073709551615\"");
-        let read: Long = serde_json::from_str(&json).expect("it is read back");
+        let read: Long = serde_json::from_str(&json).expect("the number can be parsed");
         assert_eq!(read, Long(u64::MAX));
     }
 }

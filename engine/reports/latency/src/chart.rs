@@ -394,7 +394,7 @@ mod tests {
         };
         let svg = chart.render();
         assert!(svg.contains("a &amp; b"));
-        assert!(svg.contains("class=\"mark s1\""), "colours begin anew");
+        assert!(svg.contains("class=\"mark s1\""), "the colours repeat");
         assert_eq!(svg.matches("<title>").count(), 2);
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
         let empty = Chart {

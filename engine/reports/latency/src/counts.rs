@@ -205,7 +205,7 @@ mod tests {
         let now = counts(&[100, 200, 200, 900_000, 200, 300, 1_000_000]);
         assert_eq!(now.since(&before), counts(&[200, 300, 1_000_000]));
         assert_eq!(now.since(&Counts::default()), now);
-        assert!(before.since(&now).is_empty(), "a broker that began anew");
+        assert!(before.since(&now).is_empty(), "a restart resets the counts");
     }
 
     #[test]

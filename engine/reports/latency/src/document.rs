@@ -347,12 +347,13 @@ mod tests {
     #[test]
     fn a_document_round_trips_through_json() {
         let document = document(10.0, &[80_000, 90_000], 2);
-        let json = serde_json::to_string(&document).expect("it has only names as keys");
+        let json = serde_json::to_string(&document).expect("all map keys are strings");
         assert!(
             json.contains("\"stage\":\"device\",\"sum_ns\":170000,\"counts\":[["),
             "{json}"
         );
-        let parsed: Document = serde_json::from_str(&json).expect("it was just written");
+        let parsed: Document =
+            serde_json::from_str(&json).expect("the document was just serialized");
         assert_eq!(parsed, document);
     }
 

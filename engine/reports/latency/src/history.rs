@@ -215,7 +215,7 @@ mod tests {
         });
         let mut merged = history.document(Stage::Device, 2 * STEP_MS, 2 * STEP_MS);
         let json = serde_json::to_string(&merged).expect("the keys are numbers");
-        merged.merge(&serde_json::from_str(&json).expect("it was just written"));
+        merged.merge(&serde_json::from_str(&json).expect("the data was just written"));
         assert_eq!(merged.steps.len(), 2, "the idle step is absent");
         let bucket = merged.bounds_ns.partition_point(|bound| *bound <= 80_000) - 1;
         assert_eq!(merged.steps[&0].counts[bucket], 2);

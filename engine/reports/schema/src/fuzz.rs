@@ -38,7 +38,8 @@ fn check(kind: &str, input: &[u8]) {
         return;
     };
     let bytes = [b"\0\0\0\0\x01", parts.next().unwrap_or_default()].concat();
-    let framed = Framed::find(Part::Value, &bytes, std::iter::empty()).expect("it has an ID");
+    let framed =
+        Framed::find(Part::Value, &bytes, std::iter::empty()).expect("the value has a schema ID");
     if let Ok(decoded) = schema.decode(&framed) {
         let json = serde_json::from_str::<serde::de::IgnoredAny>(&decoded.json);
         assert!(json.is_ok(), "a decoded record is JSON: {}", decoded.json);

@@ -440,7 +440,7 @@ mod tests {
             let message = millrace_wire::encode(StreamKind::Control, &message).unwrap();
             assert!(message.len() <= MAX_MESSAGE_LEN, "{}", message.len());
             let GroupResponse::ListedPart { groups, is_last } = part else {
-                panic!("another answer");
+                panic!("unexpected response");
             };
             parts += 1;
             seen.extend(groups);
@@ -477,7 +477,11 @@ mod tests {
                 partitions,
             });
         assert_eq!(classic_assignment(blob).unwrap(), expected);
-        assert_eq!(classic_assignment(b""), Some(Vec::new()), "nothing yet");
+        assert_eq!(
+            classic_assignment(b""),
+            Some(Vec::new()),
+            "no assignment yet"
+        );
         for len in 1..blob.len() - 4 {
             assert_eq!(classic_assignment(&blob[..len]), None, "{len} bytes");
         }

@@ -20,7 +20,8 @@ pub struct Change {
     pub principal: Option<String>,
     pub address: Option<String>,
     /// A description of the change, without the resource name.
-    pub told: String,
+    #[serde(rename = "told")]
+    pub message: String,
     pub operation: String,
     pub resource: String,
     pub name: String,
@@ -42,7 +43,7 @@ impl Recent {
             at_ms: at.0,
             principal: origin.principal.as_deref().map(str::to_owned),
             address: origin.address.map(|address| address.to_string()),
-            told: kind.message.to_owned(),
+            message: kind.message.to_owned(),
             operation: kind.operation.to_owned(),
             resource: kind.resource.to_owned(),
             name: truncate(description).into_owned(),

@@ -144,7 +144,10 @@ mod tests {
             created = true;
             batch(969)
         });
-        assert!(!created, "one that is not slower is not even made");
+        assert!(
+            !created,
+            "no entry is created for a batch that is not slower"
+        );
     }
 
     #[test]

@@ -357,8 +357,10 @@ mod tests {
         assert_eq!(within(5 * MINUTE), (5, 5 * MINUTE + MINUTE / 2));
         assert_eq!(within(10 * MINUTE), (10, 10 * MINUTE + MINUTE / 2));
         let later = now + 60 * MINUTE;
-        let (base, length) = recorder.base(MINUTE, later).expect("the last copy stays");
-        assert_eq!(length, 2 * MINUTE, "time without anything does not count");
+        let (base, length) = recorder
+            .base(MINUTE, later)
+            .expect("the last copy is retained");
+        assert_eq!(length, 2 * MINUTE, "idle time is excluded");
         let counts = recorder.counts(None, Stage::Device);
         assert!(counts.since(&base.stage(Stage::Device)).is_empty());
     }

@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(lent[1].as_ptr(), page.as_ptr());
         std::thread::spawn(move || {
             let [part, full] = &lent[..] else {
-                panic!("as many as were lent")
+                panic!("two buffers were lent")
             };
             let rest = full.slice(1..);
             assert_eq!((part.len(), rest[0]), (100, 5));
@@ -140,7 +140,11 @@ mod tests {
         })
         .join()
         .unwrap();
-        assert_eq!(Rc::strong_count(&page), 2, "on its way home");
+        assert_eq!(
+            Rc::strong_count(&page),
+            2,
+            "the return of the page is pending"
+        );
         returned.0.try_recv().unwrap().free();
         assert_eq!(Rc::strong_count(&page), 1);
     }
@@ -166,6 +170,10 @@ mod tests {
         drop((returned, lender));
         std::thread::spawn(move || drop(second)).join().unwrap();
         assert_eq!(Rc::strong_count(&early), 2, "the page was not returned");
-        assert_eq!(Rc::strong_count(&late), 2, "it came after the end");
+        assert_eq!(
+            Rc::strong_count(&late),
+            2,
+            "the page was returned after shutdown"
+        );
     }
 }

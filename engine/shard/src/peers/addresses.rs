@@ -205,11 +205,11 @@ mod tests {
         assert_eq!((address.host.as_str(), address.port), ("voter", 9002));
         assert!(
             address.cid_generator(ShardId(0)).is_some(),
-            "the first shard is always there"
+            "the first shard always exists"
         );
         assert!(
             address.cid_generator(ShardId(1)).is_none(),
-            "how many there are is not known"
+            "the shard count is unknown"
         );
         assert_eq!(addresses.of(BrokerId(3), 0), None);
     }
@@ -225,12 +225,15 @@ mod tests {
         assert_eq!(addresses.kafka_port(BROKER_1), Some(1));
         assert_eq!(addresses.kafka_port(BROKER_2), None);
         let address = addresses.of(BROKER_1, 1).unwrap();
-        assert_eq!(address.port, 9001, "the other place in turn");
+        assert_eq!(
+            address.port, 9001,
+            "attempts alternate between the addresses"
+        );
         addresses.learn(&image("voter", 9001));
         assert_eq!(
             addresses.of(BROKER_1, 0),
             addresses.of(BROKER_1, 1),
-            "they are the same place"
+            "both addresses are equal"
         );
     }
 

@@ -151,7 +151,7 @@ mod tests {
         deadlines.note(log(1), Timestamp(50));
         assert_eq!(deadlines.take_due(Timestamp(50)), [log(1)]);
         deadlines.note(log(1), Timestamp(50));
-        assert_eq!(deadlines.earliest(), None, "it is being looked at");
+        assert_eq!(deadlines.earliest(), None, "the log is being processed");
         deadlines.record_next_deadline(log(1), Some(Timestamp(50)), Timestamp(200));
         deadlines.note(log(1), Timestamp(50));
         assert_eq!(deadlines.earliest(), Some(Timestamp(200)));

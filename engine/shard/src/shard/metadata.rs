@@ -572,7 +572,11 @@ mod tests {
         topics.replace_image(&next, &applied.changes);
         let settings = topics.settings(log(0)).unwrap();
         assert_eq!(settings.min_insync_replicas, 2);
-        assert_eq!(settings.retention_ms, Some(5), "the topic's own wins");
+        assert_eq!(
+            settings.retention_ms,
+            Some(5),
+            "the topic setting takes precedence"
+        );
         assert_eq!(topics.defaults().retention_ms, Some(7));
     }
 

@@ -126,7 +126,7 @@ mod tests {
                 presence.suspicions_resolved().await;
                 assert!(
                     is_reported.get(),
-                    "it waited until the broker was there after all"
+                    "the wait lasts until the suspicion is cleared"
                 );
             };
             let task = async {
@@ -139,7 +139,7 @@ mod tests {
             presence.suspicions_resolved().await;
             assert!(
                 presence.suspected_until.borrow().is_empty(),
-                "every doubt expires"
+                "every suspicion expires"
             );
         };
         millrace_runtime::run(Kind::Uring, waits).unwrap();
@@ -179,7 +179,7 @@ mod tests {
         }));
         assert!(
             !fixture.presence.was_recently_fenced(BROKER_1),
-            "it was never there"
+            "the broker was never active"
         );
         let epoch = fixture.cluster.broker(BROKER_1).unwrap().epoch;
         let (unfence, fence) = (
@@ -198,13 +198,13 @@ mod tests {
         fixture.apply(&unfence);
         assert!(
             !fixture.presence.was_recently_fenced(BROKER_1),
-            "it is back"
+            "the broker is available again"
         );
         fixture.apply(&fence);
         fixture.apply(&Command::Unregister { broker: BROKER_1 });
         assert!(
             !fixture.presence.was_recently_fenced(BROKER_1),
-            "it is not expected back"
+            "the broker is unregistered"
         );
     }
 }

@@ -77,7 +77,7 @@ impl Fixture {
 
     /// Advances to the next deadline and returns its time and effects.
     fn wake(&mut self) -> (u128, Vec<String>) {
-        self.now = self.membership.wake_at().expect("something is due");
+        self.now = self.membership.wake_at().expect("a deadline is set");
         let effects = self.handle_input(Input::Tick);
         (
             self.now.duration_since(self.started_at).as_millis(),
@@ -157,7 +157,7 @@ fn a_partition_counts_as_owned_until_it_is_released() {
     assert_eq!(
         effects,
         ["heartbeat 1 owns [0 1 2]"],
-        "it is not released yet"
+        "the partitions are not released yet"
     );
     // The release is not repeated when the coordinator repeats the assignment.
     assert!(fixture.handle_input(assignment(1, &[0])).is_empty());
@@ -207,7 +207,7 @@ fn a_fenced_member_rejoins_without_partitions() {
         assert_eq!(fixture.membership.epoch(), None);
         assert!(
             fixture.handle_input(released(&[0])).is_empty(),
-            "it is not its own"
+            "the member does not own the partition"
         );
         assert_eq!(
             fixture.handle_input(assignment(5, &[1])),

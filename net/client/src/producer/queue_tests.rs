@@ -228,7 +228,10 @@ fn random_faults_cause_no_loss_duplicates_or_reordering() {
 }
 
 fn check(seed: u64, history: &History, results: Vec<BatchResult>) {
-    assert!(history.queue.is_idle(), "seed {seed}: something never ends");
+    assert!(
+        history.queue.is_idle(),
+        "seed {seed}: the run does not finish"
+    );
     let stored = &history.broker.stored;
     assert!(stored.is_sorted_by(|a, b| a < b), "seed {seed}: {stored:?}");
     for (value, outcome) in (0..).zip(results) {

@@ -99,13 +99,13 @@ impl FakeGroup {
         }
         let reported: BTreeSet<u32> = heartbeat.owned.iter().flat_map(partition_ids).collect();
         if heartbeat.epoch == JOIN_EPOCH {
-            assert!(reported.is_empty(), "who joins has empty hands");
+            assert!(reported.is_empty(), "a joining member owns no partitions");
             self.epoch += 1;
         } else {
             let member = self.members.get(&id).ok_or(ErrorCode::UnknownMemberId)?;
             assert!(
                 reported.is_subset(&member.owned),
-                "nobody takes what it was not given"
+                "a member owns only assigned partitions"
             );
         }
         let member = FakeMember {
@@ -118,7 +118,10 @@ impl FakeGroup {
         let others = self.members.iter().filter(|(other, _)| **other != id);
         let owned_by_others: BTreeSet<u32> =
             others.flat_map(|(_, other)| other.owned.clone()).collect();
-        let member = self.members.get_mut(&id).expect("it was just put there");
+        let member = self
+            .members
+            .get_mut(&id)
+            .expect("the member was just inserted");
         let assigned: BTreeSet<u32> = if reported.is_subset(&target) {
             member.epoch = self.epoch;
             target.difference(&owned_by_others).copied().collect()

@@ -74,7 +74,7 @@ impl<F> Backlogs<F> {
         while let Some((file, bytes)) = self.next_file(device) {
             let postponed = free(file);
             let mut backlogs = self.lock();
-            let backlog = backlogs.get_mut(&device).expect("its thread runs");
+            let backlog = backlogs.get_mut(&device).expect("the thread is running");
             if let Some(file) = postponed {
                 backlog.files.push_back((file, bytes));
             } else {

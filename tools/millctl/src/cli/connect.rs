@@ -426,7 +426,7 @@ mod tests {
     #[test]
     fn a_port_of_another_protocol_is_reported() {
         let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let broker = other.local_addr().expect("it is bound");
+        let broker = other.local_addr().expect("the socket is bound");
         let options = options(&["--broker", "x"]);
         let reason = "no process listens at this port".into();
         let message = options.not_connected(&ClientError::Connect { broker, reason });

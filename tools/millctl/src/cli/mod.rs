@@ -419,11 +419,11 @@ mod tests {
                 produce(name, None, Some(name), Some(name), &[]),
             ];
             for command in commands {
-                let command = command.expect("all of it fits into a line");
+                let command = command.expect("the arguments fit on a command line");
                 // Skip the part of the pipeline before `millctl`.
                 let of_millctl = command.rsplit_once(" | millctl ").map(|(_, rest)| rest);
                 let line = of_millctl.or_else(|| command.strip_prefix("millctl "));
-                let line = line.expect("it is a command of millctl");
+                let line = line.expect("millctl accepts the command");
                 let line = line.replace("\"$(printf '\\t')\"", "'\t'");
                 let arguments = [vec!["millctl".into()], split_words(&line)].concat();
                 let read = parse(&arguments);

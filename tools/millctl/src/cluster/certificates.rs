@@ -441,7 +441,7 @@ mod tests {
         assert_eq!(
             fs::read_to_string(&broker.key).unwrap(),
             key,
-            "the key stays"
+            "the key is unchanged"
         );
         let error = reopened.renew(BrokerId(9), &spec()).unwrap_err();
         assert!(error.to_string().contains("--nodes 9"), "{error}");

@@ -62,7 +62,11 @@ fn a_group_is_listed_described_and_resumed() {
         .collect();
     lines.sort_unstable();
     assert_eq!(lines, ["a", "b", "c", "d"]);
-    assert_eq!(text(broker.ok(&consume, b"")), "", "all is committed");
+    assert_eq!(
+        text(broker.ok(&consume, b"")),
+        "",
+        "all offsets are committed"
+    );
 
     broker.ok(&["produce", "t", "--partition", "0"], b"e\nf\ng\n");
     let described = describe(&broker, "g");
@@ -134,7 +138,7 @@ fn offsets_are_reset_only_when_confirmed() {
     assert_eq!(
         committed(),
         [Some(10), Some(4), Some(2)],
-        "that was only to show"
+        "a dry run changes no offsets"
     );
     assert_eq!(
         reset(&[all_topics, "--shift-by", "-3", "--execute"]),
@@ -279,7 +283,7 @@ fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
         };
         members.iter().map(reads).collect()
     };
-    let described = eventually("a share for each", || {
+    let described = eventually("each member has two partitions", || {
         let described = describe(&broker, "g");
         (shares(&described) == [2, 2] && described["state"] == "Stable").then_some(described)
     });
@@ -317,7 +321,9 @@ fn instances_share_the_partitions_and_an_active_group_cannot_be_reset() {
         column(&described["offsets"], "committed")[3] == Some(1)
     });
     first.interrupt();
-    eventually("all for one", || shares(&describe(&broker, "g")) == [4]);
+    eventually("one member has all partitions", || {
+        shares(&describe(&broker, "g")) == [4]
+    });
     second.interrupt();
     // A static member remains until its session expires.
     eventually("an empty group", || {
@@ -389,7 +395,7 @@ async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     while !condition() {
         assert!(
             started_at.elapsed() < TIMEOUT,
-            "{description} never happens"
+            "timed out waiting for: {description}"
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -412,7 +418,7 @@ async fn share(broker: &TestBroker, sizes: &[usize]) {
         }
         assert!(
             started_at.elapsed() < TIMEOUT,
-            "{sizes:?} never comes, only {group:?}"
+            "timed out waiting for {sizes:?}: {group:?}"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -438,7 +444,7 @@ async fn every_record_is_seen_when_any_member_leaves() {
     produce(&broker, 1_200).await;
     wait_until("the first part", || count() == 1_200).await;
     let readers: BTreeSet<_> = seen.lock().unwrap().values().flatten().copied().collect();
-    assert_eq!(readers.len(), 3, "each had its share");
+    assert_eq!(readers.len(), 3, "each member consumed records");
 
     let (client, consumer) = leaving.stop().await;
     consumer.close().await.unwrap();
@@ -489,6 +495,6 @@ async fn every_record_is_seen_when_any_member_leaves() {
     assert_eq!(
         redelivered.count(),
         0,
-        "what it had committed when it left was read once"
+        "records committed before the member left were read once"
     );
 }

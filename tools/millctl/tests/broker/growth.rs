@@ -285,7 +285,7 @@ fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
     for id in [0, 1] {
         brokers.stop(id);
         let id = id.to_string();
-        eventually("it is struck off", || {
+        eventually("the broker is unregistered", || {
             brokers
                 .millctl(3, &["cluster", "unregister", &id], b"")
                 .is_ok()
@@ -302,7 +302,7 @@ fn a_standalone_broker_grows_into_a_cluster_and_is_decommissioned() {
     consumed.sort_unstable();
     assert!(
         consumed.into_iter().eq(0..400),
-        "what was acknowledged is there once"
+        "each acknowledged record is stored once"
     );
 }
 
@@ -450,14 +450,14 @@ fn two_clusters_with_one_id_do_not_merge_and_report_the_conflict() {
     }
     (0..3).for_each(|id| brokers.start(id));
     for broker in 0..3 {
-        eventually("it is said that they are two", || {
+        eventually("the split into two clusters is reported", || {
             let output = brokers.millctl(broker, &["cluster", "health", "--json"], b"");
             let log = std::fs::read_to_string(&brokers.commands[broker].log_file).unwrap();
             output.is_err() && log.contains("two clusters have the id")
         });
     }
     for (broker, count) in [(0, 1), (1, 0), (2, 0)] {
-        eventually("each has its own topics", || {
+        eventually("each cluster has its own topics", || {
             let topics = brokers.json(broker, &["topic", "list"]);
             topics.is_some_and(|topics| topics.as_array().unwrap().len() == count)
         });
@@ -471,7 +471,7 @@ fn two_clusters_with_one_id_do_not_merge_and_report_the_conflict() {
     }
     (1..=2).for_each(|id| brokers.start(id));
     brokers.wait_for_voters(2, &[0, 1, 2]);
-    eventually("the cluster is one", || {
+    eventually("the cluster is healthy", || {
         brokers.millctl(1, &["cluster", "health"], b"").is_ok()
     });
     assert_eq!(brokers.consume(2, 100), (0..100).collect::<Vec<_>>());

@@ -160,7 +160,7 @@ fn the_doctor_covers_all_brokers_and_names_a_dead_one() {
 fn an_unresponsive_broker_is_reported_and_does_not_block_responses() {
     let cluster = filled();
     cluster.signal(3, "-STOP");
-    let response = eventually("the third broker is missed", || {
+    let response = eventually("the third broker is reported missing", || {
         let response = get(&cluster, 1, "cluster");
         (response["brokers"][2]["answers"] == false).then_some(response)
     });
@@ -179,7 +179,7 @@ fn an_unresponsive_broker_is_reported_and_does_not_block_responses() {
     );
     assert_eq!(get(&cluster, 1, "topics")["topics"][0]["name"], "orders");
     cluster.signal(3, "-CONT");
-    eventually("it is back", || {
+    eventually("the broker is available again", || {
         let records = get(&cluster, 1, "topics/orders/records");
         records["missing"].is_null()
     });

@@ -84,7 +84,7 @@ impl TestCluster {
     }
 
     fn wait_until_healthy(&self) {
-        self.wait_for_health("all is well", |healthy, _| healthy);
+        self.wait_for_health("the cluster is healthy", |healthy, _| healthy);
     }
 
     /// Starts a producer that exits when all in-sync replicas have the lines.
@@ -213,7 +213,7 @@ fn the_id_of_a_live_broker_cannot_be_taken() {
         let data_dir = cluster.dir.path().join(format!("thief-{number}"));
         let duplicate = cluster.extra_broker(number, &[("--data-dir", data_dir.to_str().unwrap())]);
         let rejection = format!("another process is running as broker {number}");
-        eventually_within(TIMEOUT, "it is refused", || {
+        eventually_within(TIMEOUT, "the duplicate broker is rejected", || {
             duplicate.log().contains(&rejection)
         });
         cluster.wait_until_healthy();
@@ -241,7 +241,7 @@ fn a_voter_backs_up_damaged_metadata_and_copies_it_from_the_quorum() {
     let logs = data.join("metadata/quorum/logs");
     let log = fs::read_dir(&logs).unwrap().next().unwrap().unwrap().path();
     damage(&log.join("00000000000000000000.log"));
-    cluster.wait_for_health("it is missed", |_, text| {
+    cluster.wait_for_health("the broker is fenced", |_, text| {
         text.contains("broker 3 is fenced")
     });
     cluster.produce("orders", "meanwhile\n");
@@ -273,13 +273,13 @@ fn corrupt_last_in_sync_replica(
         cluster.produce("orders", &line);
     }
     cluster.kill(3);
-    cluster.wait_for_health("it is missed", |_, text| {
+    cluster.wait_for_health("the broker is fenced", |_, text| {
         text.contains("broker 3 is fenced")
     });
     cluster.kill(2);
     damage_largest_log(cluster, 2);
     let corrupt = cluster.start_with(2, flags);
-    eventually_within(TIMEOUT, "it waits", || {
+    eventually_within(TIMEOUT, "the broker waits for an in-sync replica", || {
         corrupt.log().contains("no other in-sync replica")
     });
     (corrupt, line.repeat(7))
@@ -308,7 +308,7 @@ fn the_last_in_sync_replica_repairs_records_from_an_eligible_replica() {
         let cluster = TestCluster::new();
         let (corrupt, records) = corrupt_last_in_sync_replica(&cluster, options, flags);
         let _eligible = cluster.start(3);
-        eventually_within(TIMEOUT, "it is repaired", || {
+        eventually_within(TIMEOUT, "the damaged log is restored", || {
             corrupt.log().contains("restored from another copy")
         });
         cluster.wait_until_healthy();
@@ -323,7 +323,7 @@ fn a_batch_that_is_corrupt_on_every_replica_is_the_only_loss() {
     let (first, records) = corrupt_last_in_sync_replica(&cluster, "", &[]);
     damage_largest_log(&cluster, 3);
     let second = cluster.start(3);
-    eventually_within(TIMEOUT, "one is repaired", || {
+    eventually_within(TIMEOUT, "one replica starts its repair", || {
         (first.log() + &second.log()).contains("copying them from its leader")
     });
     cluster.produce("orders", "after\n");
@@ -347,12 +347,12 @@ fn a_voter_that_returns_with_an_empty_directory_rejoins_by_itself() {
     let mut returned = Vec::new();
     for broker in [3, 2] {
         cluster.kill(broker);
-        cluster.wait_for_health("it is missed", |_, text| text.contains("is fenced"));
+        cluster.wait_for_health("the broker is fenced", |_, text| text.contains("is fenced"));
         let data = cluster.cluster_dir().join(format!("broker-{broker}/data"));
         fs::remove_dir_all(data).unwrap();
         returned.push(cluster.start(u32::try_from(broker).unwrap()));
         cluster.wait_until_healthy();
-        eventually_within(TIMEOUT, "it votes again", || {
+        eventually_within(TIMEOUT, "the broker is a voter again", || {
             !voters(&cluster).contains("learner")
         });
     }
@@ -366,7 +366,7 @@ fn the_last_broker_stays_ready_after_the_others_were_stopped() {
         let pid = cluster.brokers[broker - 1]["pid"].to_string();
         assert!(Command::new("kill").arg(&pid).status().unwrap().success());
         let status = || fs::read_to_string(format!("/proc/{pid}/status"));
-        eventually_within(TIMEOUT, "it has ended", || {
+        eventually_within(TIMEOUT, "the process has exited", || {
             status().map_or(true, |it| it.contains("zombie"))
         });
     }
@@ -390,7 +390,7 @@ fn a_follower_copies_a_batch_that_is_larger_than_its_memory_budget() {
     ];
     assert!(cluster.millctl(&create).output().unwrap().status.success());
     cluster.kill(3);
-    cluster.wait_for_health("it is missed", |_, text| text.contains("is fenced"));
+    cluster.wait_for_health("the broker is fenced", |_, text| text.contains("is fenced"));
     cluster.produce("large", &("x".repeat(5 << 20) + "\n"));
     let config = cluster.cluster_dir().join("broker-3/millrace.toml");
     let settings = fs::read_to_string(&config).unwrap();
@@ -415,7 +415,7 @@ fn a_restart_does_not_take_memory_for_each_partition() {
         .unwrap();
     assert!(producer.wait().unwrap().success());
     cluster.kill(3);
-    cluster.wait_for_health("it is missed", |_, text| text.contains("is fenced"));
+    cluster.wait_for_health("the broker is fenced", |_, text| text.contains("is fenced"));
     let restarted = cluster.start(3);
     cluster.wait_until_healthy();
     let status = fs::read_to_string(format!("/proc/{}/status", restarted.id())).unwrap();
@@ -438,13 +438,17 @@ fn nothing_is_acknowledged_until_min_isr_is_restored() {
     assert!(created.status.success(), "{created:?}");
     cluster.produce("orders", "before\n");
     cluster.kill(3);
-    cluster.wait_for_health("it is named", |_, text| {
+    cluster.wait_for_health("the under-replicated partition is reported", |_, text| {
         text.contains("broker 3 is fenced")
             && text.contains("orders-0 has fewer in-sync replicas than min.insync.replicas")
     });
     let mut waiting = cluster.start_producer("orders", "meanwhile\n");
     std::thread::sleep(QUIET_PERIOD);
-    assert_eq!(waiting.try_wait().unwrap(), None, "it is not acknowledged");
+    assert_eq!(
+        waiting.try_wait().unwrap(),
+        None,
+        "the record is not acknowledged"
+    );
     assert_eq!(cluster.read("orders"), "before\n");
     cluster.start_cluster();
     let sent = waiting.wait_with_output().unwrap();
@@ -473,9 +477,10 @@ fn a_consumer_resumes_after_a_full_restart_in_the_wrong_order() {
     }
     let mut restarted = vec![cluster.start(1)];
     // Its stored metadata shows a healthy cluster.
-    cluster.wait_for_health("the first says that it has not joined", |healthy, text| {
-        !healthy && text.contains("the responding broker 1 ")
-    });
+    cluster.wait_for_health(
+        "broker 1 reports that it has not joined",
+        |healthy, text| !healthy && text.contains("the responding broker 1 "),
+    );
     std::thread::sleep(QUIET_PERIOD);
     restarted.extend([2, 3].map(|broker| cluster.start(broker)));
     cluster.wait_until_healthy();

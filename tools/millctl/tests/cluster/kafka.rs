@@ -233,7 +233,11 @@ fn a_rejection_by_a_follower_names_the_leader() {
     };
     let at = vec![(1, cluster.kafka_port(1))];
     assert_eq!(produce(10), (at, reported));
-    assert_eq!(produce(9), (vec![], (-1, -1)), "it has no room for them");
+    assert_eq!(
+        produce(9),
+        (vec![], (-1, -1)),
+        "version 9 has no leader hint fields"
+    );
 
     // A leader elected since the client's last request reports its own epoch.
     let order = reassign(&cluster, TOPIC, Some(&[2, 1, 3]), false);
@@ -276,7 +280,7 @@ fn reassign(
     };
     let Response::AlterPartitionReassignments(response) = cluster.connect(2).call(1, request)
     else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0);
     ErrorCode::from_i16(response.responses[0].partitions[0].error_code)
@@ -285,7 +289,7 @@ fn reassign(
 fn reassigning(cluster: &Cluster) -> Vec<OngoingTopicReassignment> {
     let request = ListPartitionReassignmentsRequest::default();
     let Response::ListPartitionReassignments(response) = cluster.connect(1).call(0, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0);
     response.topics
@@ -303,7 +307,7 @@ fn elect(cluster: &Cluster, kind: i8, topics: Option<&[(&str, i32)]>) -> Vec<Err
         ..Default::default()
     };
     let Response::ElectLeaders(response) = cluster.connect(3).call(2, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0);
     let results = response.replica_election_results.iter();
@@ -316,7 +320,7 @@ fn elect(cluster: &Cluster, kind: i8, topics: Option<&[(&str, i32)]>) -> Vec<Err
 fn unregister(cluster: &Cluster, broker_id: i32) -> ErrorCode {
     let request = UnregisterBrokerRequest { broker_id };
     let Response::UnregisterBroker(response) = cluster.connect(1).call(0, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     ErrorCode::from_i16(response.error_code)
 }
@@ -394,12 +398,14 @@ fn a_cluster_is_administered_through_kafka_requests() {
     assert_eq!(
         unregister(&cluster, 3),
         ErrorCode::InvalidRequest,
-        "it is a replica"
+        "the broker still hosts a replica"
     );
     assert_eq!(reassign(&cluster, TOPIC, None, true), ErrorCode::None);
-    eventually("a move called back", || reassigning(&cluster).is_empty());
+    eventually("a cancelled reassignment", || {
+        reassigning(&cluster).is_empty()
+    });
     assert_eq!(unregister(&cluster, 3), ErrorCode::None);
-    eventually("a broker that is gone", || {
+    eventually("the removal of the broker", || {
         let brokers = cluster.brokers_known(1, true);
         brokers
             .iter()
@@ -419,7 +425,7 @@ fn quorum(cluster: &Cluster) {
             }],
         };
         let Response::DescribeQuorum(response) = cluster.connect(broker).call(2, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         assert_eq!(response.error_code, 0, "{response:?}");
         response
@@ -471,7 +477,7 @@ fn features(cluster: &Cluster) {
         ..Default::default()
     };
     let Response::ApiVersions(response) = cluster.connect(1).call(4, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let level = response.finalized_features[0].max_version_level;
     assert_eq!(
@@ -489,7 +495,7 @@ fn features(cluster: &Cluster) {
             ..Default::default()
         };
         let Response::UpdateFeatures(response) = cluster.connect(2).call(version, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         let feature_result = response
             .results

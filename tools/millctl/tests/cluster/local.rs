@@ -70,7 +70,10 @@ fn certificates_are_created_added_and_renewed() {
         error.contains("not overwritten") && error.contains("--renew"),
         "{error}"
     );
-    assert!(!dir.join("broker-3").exists(), "all of them or none");
+    assert!(
+        !dir.join("broker-3").exists(),
+        "a failed command writes no certificates"
+    );
     let added = ok(&["certs", "--json", "--nodes", "3"], &dir);
     assert_eq!(added["brokers"][0]["id"], 3);
     let renewed = ok(
@@ -146,7 +149,7 @@ fn a_cluster_is_left_running_stopped_and_started_again() {
     assert_eq!(
         ok(&up_args, cluster.dir()),
         first,
-        "who runs is told of again"
+        "a second `up` reports the running brokers"
     );
     let error = fails(&["cluster", "up", "--json"], cluster.dir());
     assert!(error.contains("already running"), "{error}");

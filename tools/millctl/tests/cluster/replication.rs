@@ -33,7 +33,7 @@ fn followers_that_read_from_the_device_do_not_block_each_other() {
     };
     let mut kafka = cluster.connect(1);
     let Response::CreateTopics(created) = kafka.call(7, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
 

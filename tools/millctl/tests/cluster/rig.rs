@@ -220,7 +220,7 @@ impl Cluster {
             ..Default::default()
         };
         let Response::CreateTopics(created) = self.connect(1).call(7, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         assert_eq!(created.topics[0].error_code, 0, "{created:?}");
         for broker in 1..=self.brokers.len() {

@@ -51,7 +51,7 @@ fn progress(cluster: &Cluster, group: &str) -> (i64, i64) {
         let Response::DescribeShareGroupOffsets(it) =
             cluster.connect(1).call(1, offsets(group, None))
         else {
-            panic!("another response")
+            panic!("unexpected response")
         };
         let partition = &it.groups[0].topics.first()?.partitions[0];
         (partition.error_code == 0).then_some((partition.start_offset, partition.lag))

@@ -26,7 +26,7 @@ pub(super) fn coordinator(
         ..Default::default()
     };
     let Response::FindCoordinator(response) = cluster.connect(requested).call(4, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let response = &response.coordinators[0];
     (response.error_code == 0).then(|| usize::try_from(response.node_id).unwrap())
@@ -150,13 +150,13 @@ fn a_broker_unaware_of_its_replacement_returns_no_stale_state() {
     produce_client.send(client::PRODUCE, idempotent_batch(4, "t"));
     cluster.signal(1, "-CONT");
     let Response::OffsetFetch(response) = offsets_client.receive(ApiKey::OffsetFetch, 8).1 else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(response.groups[0].error_code);
     assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
     let described = state_client.receive(ApiKey::DescribeTransactions, 0).1;
     let Response::DescribeTransactions(response) = described else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(response.transaction_states[0].error_code);
     assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
@@ -182,7 +182,7 @@ fn a_replaced_coordinator_without_transactions_returns_no_stale_offset() {
     old.send(8, stable_offsets(&group));
     cluster.signal(1, "-CONT");
     let Response::OffsetFetch(response) = old.receive(ApiKey::OffsetFetch, 8).1 else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(response.groups[0].error_code);
     assert_eq!(code, ErrorCode::NotCoordinator, "{response:?}");
@@ -210,12 +210,12 @@ fn a_slow_partition_does_not_block_other_transactions() {
     for producer in &mut producers {
         assert_eq!(producer.end(&mut kafka, true), ErrorCode::None);
     }
-    eventually_within(TIMEOUT, "the end of the fast one", || {
+    eventually_within(TIMEOUT, "the end of the fast transaction", || {
         end_for(&mut kafka, "fast", COMMITTED) == 2
     });
     assert_eq!(end_for(&mut kafka, "slow", COMMITTED), 0);
     cluster.signal(3, "-CONT");
-    eventually_within(TIMEOUT, "the end of the others", || {
+    eventually_within(TIMEOUT, "the end of the other transactions", || {
         // If their coordinator's log moves meanwhile, the next one may write a marker again.
         let end = end_for(&mut kafka, "slow", COMMITTED);
         end >= 6 && end == end_for(&mut kafka, "slow", UNCOMMITTED)
@@ -245,12 +245,16 @@ fn a_commit_completes_despite_a_coordinator_crash() {
     cluster.signal(1, "-KILL");
     for (topic, _) in &topics {
         for broker in [2, 3] {
-            eventually_within(TIMEOUT, "the end of both in each replica", || {
-                let mut kafka = cluster.connect(broker);
-                let seen = try_seen(&mut kafka, topic, COMMITTED).ok()?;
-                assert!(!seen.contains(&"lost".to_owned()));
-                (seen == ["kept", "kept"]).then_some(())
-            });
+            eventually_within(
+                TIMEOUT,
+                "the end of both transactions in each replica",
+                || {
+                    let mut kafka = cluster.connect(broker);
+                    let seen = try_seen(&mut kafka, topic, COMMITTED).ok()?;
+                    assert!(!seen.contains(&"lost".to_owned()));
+                    (seen == ["kept", "kept"]).then_some(())
+                },
+            );
         }
     }
 }

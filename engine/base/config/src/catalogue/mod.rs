@@ -115,7 +115,7 @@ mod tests {
             let mut names = HashSet::new();
             for setting in settings {
                 let row = setting.row;
-                assert!(names.insert(row.name), "{} stands twice", row.name);
+                assert!(names.insert(row.name), "{} is listed twice", row.name);
                 assert!(setting.documentation().ends_with('.'), "{}", row.name);
                 if let Some(default) = row.default {
                     assert_eq!(

@@ -322,7 +322,7 @@ mod tests {
     #[track_caller]
     pub(super) fn assert_one(findings: &[(Severity, String)], severity: Severity, parts: &[&str]) {
         let [(actual, text)] = findings else {
-            panic!("one finding, not {findings:?}")
+            panic!("expected one finding: {findings:?}")
         };
         assert_eq!(*actual, severity, "{text}");
         for part in parts {

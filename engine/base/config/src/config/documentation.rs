@@ -52,7 +52,11 @@ mod tests {
                 continue;
             };
             let is_known = KEYS.iter().any(|entry| entry.name == key) || broker(key).is_some();
-            assert!(is_known, "{} is heeded as {key}", setting.row.name);
+            assert!(
+                is_known,
+                "{} is an alias of the unknown key {key}",
+                setting.row.name
+            );
         }
     }
 }

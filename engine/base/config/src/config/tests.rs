@@ -155,7 +155,7 @@ fn unknown_variables_are_reported_except_tool_variables() {
     ]));
     let warnings = layers.build().unwrap().warnings;
     let [port] = &warnings[..] else {
-        panic!("one remark, not {warnings:?}")
+        panic!("expected one warning: {warnings:?}")
     };
     assert!(
         port.contains("variable MILLRACE_PORT is not a setting"),

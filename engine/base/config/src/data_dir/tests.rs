@@ -33,7 +33,7 @@ fn each_start_has_a_new_epoch_and_detects_an_unclean_shutdown() {
     assert_eq!(
         fourth.last_shutdown(),
         LastShutdown::Unclean,
-        "the marker holds once"
+        "the clean shutdown marker is valid for one start"
     );
 }
 
@@ -63,7 +63,7 @@ fn a_clean_shutdown_reports_its_epoch_once() {
     assert_eq!(
         emptied.previous_broker_epoch(),
         Some(NO_LOGS),
-        "what it lost counts"
+        "the loss of the logs is reported"
     );
 }
 
@@ -79,7 +79,7 @@ fn a_directory_of_another_cluster_is_rejected() {
     assert_eq!(
         DataDir::open(dir.path(), NODE).unwrap().epoch().0,
         2,
-        "what was refused has not begun a life"
+        "a rejected open does not increment the epoch"
     );
 }
 

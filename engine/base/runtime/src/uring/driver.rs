@@ -225,7 +225,7 @@ mod tests {
                         .expect("the queue was just created")
                         .detach();
                     round(ROUND).await;
-                    assert!(ran.get(), "the driver went on first");
+                    assert!(ran.get(), "the driver resumed before the worker ran");
                 }
             };
             glommio::spawn_local_into(driver, drivers)
@@ -248,7 +248,11 @@ mod tests {
                 };
                 glommio::spawn_local(other).detach();
                 round(Duration::from_nanos(1)).await;
-                assert_eq!(ran.get(), done + 1, "a round went by without the others");
+                assert_eq!(
+                    ran.get(),
+                    done + 1,
+                    "the other tasks did not run in this round"
+                );
             }
         });
     }

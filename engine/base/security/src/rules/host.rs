@@ -100,7 +100,7 @@ mod tests {
             assert!(parsed.has(inside.parse().unwrap()), "{host} has {inside}");
             assert!(
                 !parsed.has(outside.parse().unwrap()),
-                "{host} has not {outside}"
+                "{host} must not match {outside}"
             );
         }
         assert!(Host::parse("*").unwrap().has("::1".parse().unwrap()));

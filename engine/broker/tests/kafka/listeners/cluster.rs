@@ -97,7 +97,7 @@ fn create_topic(rigs: &[Rig]) {
         ..Default::default()
     };
     let Response::CreateTopics(created) = connect(&rigs[0], "INSIDE").call(7, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
 }
@@ -132,7 +132,7 @@ fn responses_name_the_addresses_of_the_requests_listener() {
 fn described_brokers(kafka: &mut Kafka) -> Vec<Address> {
     let Response::DescribeCluster(cluster) = kafka.call(0, DescribeClusterRequest::default())
     else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let brokers = cluster.brokers.into_iter();
     brokers.map(|it| (it.host, it.port)).collect()
@@ -146,7 +146,7 @@ fn quorum_nodes(kafka: &mut Kafka, name: &str) -> Vec<Address> {
         }],
     };
     let Response::DescribeQuorum(mut quorum) = kafka.call(2, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     quorum.nodes.sort_by_key(|node| node.node_id);
     let mut listeners: Vec<_> = (quorum.nodes.into_iter().flat_map(|it| it.listeners)).collect();
@@ -186,7 +186,7 @@ fn check_partitions(kafka: &mut Kafka, last: i32) {
         cursor: None,
     };
     let Response::DescribeTopicPartitions(described) = kafka.call(0, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let it = &described.topics[0].partitions[2];
     let actual = (it.error_code, it.leader_id, it.offline_replicas.clone());
@@ -219,7 +219,7 @@ fn check_coordinators(kafka: &mut Kafka, addresses: &[Address]) {
     };
     eventually("coordinators on all brokers", || {
         let Response::FindCoordinator(found) = kafka.call(4, request.clone()) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         let (found, missing): (Vec<_>, Vec<_>) =
             (found.coordinators.into_iter()).partition(|it| it.error_code == 0);

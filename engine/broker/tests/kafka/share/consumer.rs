@@ -60,7 +60,7 @@ impl ShareConsumer {
         let (_, Response::ShareFetch(response)) =
             self.kafka.receive(ApiKey::ShareFetch, self.version)
         else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         response
     }
@@ -93,7 +93,7 @@ impl ShareConsumer {
             topics: vec![acknowledgements(self.topic, partition, batches)],
         };
         let Response::ShareAcknowledge(response) = self.kafka.call(self.version, request) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         if response.error_code != 0 {
             return ErrorCode::from_i16(response.error_code);
@@ -190,7 +190,7 @@ pub(crate) fn reset(rigs: &[Rig], group: &str, topic: &str, partitions: i32) {
             },
         );
         let Response::AlterShareGroupOffsets(response) = kafka.call(0, request.clone()) else {
-            panic!("another response");
+            panic!("unexpected response");
         };
         response.error_code == 0
             && response.responses[0]

@@ -53,7 +53,7 @@ fn reject(rig: &Rig, values: &[&str]) {
         consumer.acknowledge(0, &[(0, last, &[REJECT])]),
         ErrorCode::None
     );
-    eventually("the letters", || letters() > before + last);
+    eventually("the dead letters", || letters() > before + last);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -117,7 +117,7 @@ fn interrupted_restore(store: &Store) -> Rig {
     let mut join = group_client::join("g", "");
     join.session_timeout_ms = 600_000;
     let Response::JoinGroup(joined) = client.call(3, join) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     client.sync("g", &joined).unwrap();
     assert_rejected(&rig, "cluster", &json!({}), "has members");

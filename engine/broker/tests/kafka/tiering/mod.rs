@@ -165,7 +165,7 @@ fn try_create(
         validate_only: false,
     };
     let Response::CreateTopics(mut response) = kafka.call(7, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let result = response.topics.remove(0);
     outcome(result.error_code, result.error_message)
@@ -202,7 +202,7 @@ fn alter_resource(
         ..Default::default()
     };
     let Response::IncrementalAlterConfigs(mut response) = kafka.call(1, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let result = response.responses.remove(0);
     outcome(result.error_code, result.error_message)
@@ -231,7 +231,7 @@ fn offset(kafka: &mut Kafka, topic: &str, partition: i32, timestamp: i64) -> i64
         ..Default::default()
     };
     let Response::ListOffsets(response) = kafka.call(9, request) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     response.topics[0].partitions[0].offset
 }

@@ -62,7 +62,7 @@ fn listed(kafka: &mut Kafka, topic: &str, timestamp: i64) -> (i64, i64, i32) {
             ..Default::default()
         },
     ) else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let result = &response.topics[0].partitions[0];
     assert_eq!(result.error_code, 0);

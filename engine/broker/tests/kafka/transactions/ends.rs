@@ -102,7 +102,7 @@ fn a_restart_keeps_open_transactions_and_completes_prepared_ones() {
     assert_eq!(
         end_for(&mut kafka, "t", COMMITTED),
         0,
-        "the first one is open"
+        "the first transaction is open"
     );
     assert_eq!(open.produce(&mut kafka, "t", &["c"]), ErrorCode::None);
     assert_eq!(open.end(&mut kafka, true), ErrorCode::None);
@@ -114,7 +114,7 @@ fn a_restart_keeps_open_transactions_and_completes_prepared_ones() {
     let meta = std::fs::read_to_string(rig.data_dir().join("meta.properties")).unwrap();
     assert!(
         meta.starts_with("version=2\n"),
-        "earlier releases keep away: {meta}"
+        "the version must block earlier releases: {meta}"
     );
 }
 

@@ -50,7 +50,10 @@ fn read_committed_sees_transactions_atomically() {
             ["a", "b", "x", "plain"]
         );
         let data = read(&mut kafka, &topic, 0, UNCOMMITTED);
-        assert!(data.aborted_transactions.is_none(), "others are not told");
+        assert!(
+            data.aborted_transactions.is_none(),
+            "read_uncommitted gets no aborted transactions"
+        );
     }
 }
 

@@ -88,7 +88,7 @@ fn an_overdue_transaction_is_delivered_at_its_commit_and_an_aborted_one_never() 
     }];
     let Response::DescribeProducers(response) = kafka.call(0, DescribeProducersRequest { topics })
     else {
-        panic!("another response");
+        panic!("unexpected response");
     };
     let producers = response.topics[0].partitions[0].active_producers.iter();
     let mut starts: Vec<_> = producers.map(|it| it.current_txn_start_offset).collect();

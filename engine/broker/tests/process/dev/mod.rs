@@ -119,7 +119,11 @@ fn files_of_a_killed_broker_are_removed_at_the_next_start() {
     killed.process.kill();
     let next = Dev::start(&[]);
     assert_eq!(leftover_files(process), Vec::<String>::new());
-    assert_eq!(next.directories().len(), 1, "a living one keeps its own");
+    assert_eq!(
+        next.directories().len(),
+        1,
+        "a running broker keeps its directory"
+    );
 }
 
 #[test]
@@ -193,7 +197,11 @@ fn the_clock_endpoint_validates_input_and_is_dev_only() {
     dev.advance_clock(1_500);
     let (_, after) = dev.call("GET", "/dev/clock", "");
     let now = |clock: &Value| clock["now_ms"].as_i64().unwrap();
-    assert_eq!(now(&after) - now(&before), 1_500, "it stands otherwise");
+    assert_eq!(
+        now(&after) - now(&before),
+        1_500,
+        "the clock advances only on request"
+    );
 }
 
 #[test]

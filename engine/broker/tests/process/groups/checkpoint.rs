@@ -59,7 +59,7 @@ fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
         let records = rig.metric("millrace_group_records_replayed_total");
         assert!(
             records < 1_300,
-            "{records} records are those of all commits"
+            "{records} records were replayed despite the checkpoint"
         );
     }
 }

@@ -55,7 +55,7 @@ fn every_version_commits_and_fetches() {
         let offset = i64::from(version);
         let request = commit("g", "t", &[(1, offset)], "words");
         let Response::OffsetCommit(response) = kafka.call(version, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(response.topics[0].name, "t");
         assert_eq!(response.topics[0].partitions[0].partition_index, 1);
@@ -72,7 +72,7 @@ fn every_version_commits_and_fetches() {
             ..OffsetFetchRequest::default()
         };
         let Response::OffsetFetch(response) = kafka.call(version, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         let fetched = &response.topics[0].partitions;
         assert_eq!(fetched[0].committed_offset, 9);
@@ -91,7 +91,7 @@ fn every_version_commits_and_fetches() {
             ..OffsetFetchRequest::default()
         };
         let Response::OffsetFetch(response) = kafka.call(version, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(
             response.groups[0].topics[0].partitions[0].committed_offset,
@@ -146,7 +146,7 @@ fn a_new_topic_is_assigned_to_its_subscribers() {
             ..ConsumerGroupHeartbeatRequest::default()
         };
         let Response::ConsumerGroupHeartbeat(joined) = kafka.call(1, join) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(joined.error_code, 0, "{:?}", joined.error_message);
         assert_eq!(
@@ -174,7 +174,7 @@ fn unknown_partitions_are_rejected_and_the_rest_is_committed() {
     let codes = kafka.try_commit("g", "t", &[(0, 6)], &too_long).unwrap();
     assert_eq!(codes, [ErrorCode::OffsetMetadataTooLarge]);
     let Response::OffsetCommit(response) = kafka.call(9, OffsetCommitRequest::default()) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert!(response.topics.is_empty());
 }
@@ -194,7 +194,7 @@ fn offset_deletion_is_permanent() {
         }],
     };
     let Response::OffsetDelete(response) = kafka.call(0, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0);
     let codes: Vec<i16> = response.topics[0]

@@ -27,7 +27,7 @@ impl Member {
         let mut kafka = connect(rig, software);
         let request = with_id(&mut kafka);
         let Response::JoinGroup(joined) = kafka.call(7, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(joined.error_code, 0);
         kafka.sync("g", &joined).unwrap();
@@ -47,12 +47,16 @@ impl Member {
         );
         let rejoin_request = long_join(&self.joined.member_id);
         let Response::JoinGroup(joined) = self.kafka.call(7, rejoin_request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         self.joined = joined;
-        assert_eq!(self.joined.members.len(), 2, "it leads");
+        assert_eq!(
+            self.joined.members.len(),
+            2,
+            "the member is the group leader"
+        );
         let Ok(Response::JoinGroup(joined)) = second.receive(ApiKey::JoinGroup, 7) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         self.kafka.sync("g", &self.joined).unwrap();
         second.sync("g", &joined).unwrap();
@@ -81,7 +85,7 @@ fn long_join(member: &str) -> JoinGroupRequest {
 /// Builds a join with the member id that the broker assigns.
 fn with_id(kafka: &mut Kafka) -> JoinGroupRequest {
     let Response::JoinGroup(response) = kafka.call(7, long_join("")) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     long_join(&response.member_id)
 }

@@ -18,7 +18,7 @@ fn the_offsets_topic_is_created_on_first_use_and_is_internal() {
             ..MetadataRequest::default()
         };
         let Response::Metadata(response) = kafka.call(9, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         let topics = response.topics.into_iter();
         let internal = topics.filter(|topic| topic.is_internal);

@@ -78,11 +78,11 @@ fn acknowledged_commits_survive_ten_kills() {
             let committed = kafka.committed(&name(group), "t", &[partition])[0];
             assert!(
                 (acknowledged..=sent).contains(&committed),
-                "life {round}, group {group}, partition {partition}: {committed} is not within \
+                "round {round}, group {group}, partition {partition}: {committed} is not between \
                  {acknowledged} and {sent}"
             );
             next = next.max(sent + 1);
         }
     }
-    assert!(next > 100, "{next} commits are no test");
+    assert!(next > 100, "too few commits: {next}");
 }

@@ -15,7 +15,7 @@ fn list(kafka: &mut Kafka, states: &[&str], types: &[&str]) -> Vec<String> {
         types_filter: owned(types),
     };
     let Response::ListGroups(response) = kafka.call(5, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(response.error_code, 0);
     let mut groups: Vec<String> = response.groups.into_iter().map(|g| g.group_id).collect();
@@ -96,7 +96,7 @@ fn a_group_is_described_and_an_empty_one_deleted() {
     };
     let mut codes = || {
         let Response::DeleteGroups(response) = kafka.call(2, delete()) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         let codes = response.results.iter();
         let codes: Vec<_> = codes

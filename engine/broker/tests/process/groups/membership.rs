@@ -127,14 +127,14 @@ fn a_member_is_removed_after_its_session_timeout() {
     let mut request = join("g", "");
     request.session_timeout_ms = 300;
     let Response::JoinGroup(response) = silent.call(7, request.clone()) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     request.member_id = response.member_id;
     let Response::JoinGroup(joined) = silent.call(7, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     silent.sync("g", &joined).unwrap();
-    eventually_within(TIMEOUT, "its session is over", || {
+    eventually_within(TIMEOUT, "the member's session expires", || {
         silent.heartbeat("g", &joined) == ErrorCode::UnknownMemberId || {
             // A heartbeat would keep it alive.
             thread::sleep(Duration::from_millis(800));
@@ -150,11 +150,11 @@ fn members_that_died_with_the_broker_expire_without_a_request() {
     let mut request = join("g", "");
     request.session_timeout_ms = 1_000;
     let Response::JoinGroup(response) = kafka.call(7, request.clone()) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     request.member_id = response.member_id;
     let Response::JoinGroup(joined) = kafka.call(7, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     kafka.sync("g", &joined).unwrap();
     rig.kill();
@@ -166,7 +166,7 @@ fn members_that_died_with_the_broker_expire_without_a_request() {
         let text = rig.metrics();
         text.contains(stable) || text.contains(empty)
     });
-    eventually_within(TIMEOUT, "its member is gone", || {
+    eventually_within(TIMEOUT, "the group's member is removed", || {
         rig.metrics().contains(empty)
     });
 }
@@ -181,7 +181,7 @@ fn a_generation_survives_a_restart() {
     assert_eq!(
         member.heartbeat(),
         ErrorCode::None,
-        "nobody has to join again"
+        "no member has to rejoin"
     );
     assert_eq!(
         member.kafka.sync("g", &member.joined).unwrap(),
@@ -194,7 +194,7 @@ fn a_join_from_a_closed_connection_does_not_block_the_group() {
     let rig = Rig::start_with(&[("group.initial.rebalance.delay.ms", "300")]);
     let mut first = rig.kafka();
     let Response::JoinGroup(response) = first.call(7, join("g", "")) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     // The member disconnects while its join waits for the delay.
     first.send(7, join("g", &response.member_id)).unwrap();
@@ -211,7 +211,7 @@ fn a_stop_does_not_wait_for_a_rebalance() {
     let mut member = members(rig.kafka_address(), 1).remove(0);
     let mut second = rig.kafka();
     let Response::JoinGroup(response) = second.call(7, join("g", "")) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     // This join waits for the first member, which never rejoins.
     second.send(7, join("g", &response.member_id)).unwrap();

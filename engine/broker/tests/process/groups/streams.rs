@@ -64,7 +64,7 @@ fn feature_level(kafka: &mut Kafka) -> i16 {
         ..Default::default()
     };
     let Response::ApiVersions(response) = kafka.call(4, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let mut features = response.finalized_features.iter();
     features

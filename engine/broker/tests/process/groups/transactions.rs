@@ -33,7 +33,7 @@ impl Producer {
             producer_epoch: -1,
         };
         let Response::InitProducerId(response) = kafka.call(4, request) else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         assert_eq!(response.error_code, 0);
         Self {
@@ -95,7 +95,7 @@ fn stable(kafka: &mut Kafka) -> Result<i64, ErrorCode> {
         ..Default::default()
     };
     let Response::OffsetFetch(response) = kafka.call(8, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let group = &response.groups[0];
     // A coordinator that could not write is loaded again, and rejects the whole request meanwhile.

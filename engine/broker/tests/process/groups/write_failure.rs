@@ -77,7 +77,7 @@ fn an_oversized_group_is_rejected_without_affecting_others() {
         ..SyncGroupRequest::default()
     };
     let Response::SyncGroup(rejected) = kafka.call(5, request) else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let code = ErrorCode::from_i16(rejected.error_code);
     assert_eq!(code, ErrorCode::UnknownServerError);

@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(
             run(&revoking, 2, &[0, 3], None, &[]),
             revoking,
-            "silence is no answer"
+            "omitting the owned partitions does not confirm a revocation"
         );
         assert_eq!(run(&revoking, 2, &[0, 3], Some(&[0, 2]), &[]), revoking);
         let done = run(&revoking, 2, &[0, 3], Some(&[0]), &[]);

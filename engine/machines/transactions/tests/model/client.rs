@@ -190,7 +190,11 @@ impl Client {
                 self.step = Step::Begin;
             }
             (step, _) => {
-                assert_ne!(code, ErrorCode::None, "it is answered as it has asked");
+                assert_ne!(
+                    code,
+                    ErrorCode::None,
+                    "a successful response matches its request"
+                );
                 if matches!(step, Step::End(Outcome::Commit)) {
                     ledger.rejected(self.label.0);
                 }

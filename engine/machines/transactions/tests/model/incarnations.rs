@@ -216,7 +216,7 @@ impl World {
                     let requester = incarnation
                         .waiting
                         .remove(&ticket)
-                        .expect("it is answered once");
+                        .expect("each request gets one response");
                     self.send(Event::Response(number, requester, response));
                 }
                 Effect::SendMarkers { to, markers } => {
@@ -229,7 +229,10 @@ impl World {
                 }
                 Effect::IdLimitReached { .. } => panic!("the model uses few ids"),
                 Effect::Abandoned { .. } => {
-                    assert!(number < self.current, "only a deposed one gives up");
+                    assert!(
+                        number < self.current,
+                        "only a deposed coordinator abandons work"
+                    );
                 }
                 Effect::WakeAt(at) => self.schedule_at(at.0.max(self.now), Event::Tick(number)),
             }

@@ -50,7 +50,7 @@ impl Ledger {
     /// Records an assigned id and epoch. A retry may return the same pair to the same client.
     pub(crate) fn record_assignment(&mut self, producer: Producer, client: usize) {
         let holder = *self.owners.entry(producer).or_insert(client);
-        assert_eq!(holder, client, "{producer:?} was given to two");
+        assert_eq!(holder, client, "{producer:?} was assigned twice");
         assert!(producer.epoch.0 < i16::MAX);
     }
 

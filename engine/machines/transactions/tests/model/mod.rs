@@ -71,7 +71,7 @@ fn no_transaction_is_torn_or_left_open() {
         let counts = run(*seed).0.event_counts();
         println!("{counts:?}");
         let has_coverage = counts.committed > 50 && counts.failovers > 5;
-        assert!(has_coverage, "the run tried too little: {counts:?}");
+        assert!(has_coverage, "insufficient coverage: {counts:?}");
         rejected += counts.rejected;
     }
     if seeds.len() > 1 {

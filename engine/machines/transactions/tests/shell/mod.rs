@@ -107,7 +107,7 @@ impl Shell {
     pub(crate) fn call(&mut self, request: Request) -> Response {
         let ticket = self.submit(request);
         let response = self.responses.remove(&ticket);
-        response.expect("it is answered at once")
+        response.expect("the response is immediate")
     }
 
     pub(crate) fn submit(&mut self, request: Request) -> Ticket {

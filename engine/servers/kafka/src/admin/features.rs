@@ -264,7 +264,7 @@ mod tests {
         };
         cluster
             .apply(Index(3), &create)
-            .expect("the first command founds");
+            .expect("the first command creates the cluster");
         cluster
     }
 

@@ -514,7 +514,7 @@ mod tests {
             world.now += Duration::from_micros(200);
             world.journal_write(Duration::ZERO);
         }
-        assert!(world.policy.should_use_journal(), "as much to do as before");
+        assert!(world.policy.should_use_journal(), "the load is unchanged");
         for _ in 0..12_000 {
             world.now += Duration::from_millis(1);
             world.journal_write(Duration::ZERO);
@@ -684,8 +684,11 @@ mod tests {
         let world = Simulation::new(JournalUse::On);
         let pause = |logs, filled| world.policy.pause(1, logs, filled).as_secs_f64();
         assert!((pause(1_000, 0.1) - 1.0 / 300.0).abs() < 1e-6);
-        assert!((pause(10, 0.1) - 0.1).abs() < 1e-6, "a round of a second");
-        assert!((pause(1_000_000, 0.0) - 3e-5).abs() < 1e-6, "and of thirty");
+        assert!((pause(10, 0.1) - 0.1).abs() < 1e-6, "a round takes 1 s");
+        assert!(
+            (pause(1_000_000, 0.0) - 3e-5).abs() < 1e-6,
+            "a round takes 30 s"
+        );
         assert!(pause(1_000, 0.6) < pause(1_000, 0.5));
         assert!(pause(1_000, 0.8) == 0.0);
     }

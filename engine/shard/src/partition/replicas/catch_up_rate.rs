@@ -390,7 +390,11 @@ mod tests {
         catch_up_rate.learn(now, ProducerLoad::default());
         let rate = catch_up_rate.rate();
         catch_up_rate.learn(now, ProducerLoad::default());
-        assert_eq!(catch_up_rate.rate(), rate, "it is learnt once");
+        assert_eq!(
+            catch_up_rate.rate(),
+            rate,
+            "a repeated sample does not change the rate"
+        );
         assert_eq!(catch_up_rate.turn(now), Permission::Now);
     }
 

@@ -327,7 +327,7 @@ mod tests {
             followers: BTreeMap::from([(follower, 10_000)]),
         });
         let at = |throttled| fetched_bytes(&throttle, throttled) / 1000;
-        assert!((100..110).contains(&at(all)), "the slower side decides");
+        assert!((100..110).contains(&at(all)), "the lower rate applies");
         assert_eq!(at(unthrottled), 10_000);
         throttle.allow(ReplicationRates {
             leader: Some(20_000),

@@ -324,7 +324,10 @@ mod tests {
             let done = repair(&log, Some(method)).unwrap().unwrap();
             assert_eq!((done.lost.len(), done.done.is_some()), (1, true));
             assert_eq!(end(&log), expected_end, "{method:?}");
-            assert!(repair(&log, None).unwrap().is_none(), "it is whole now");
+            assert!(
+                repair(&log, None).unwrap().is_none(),
+                "the log needs no further repair"
+            );
         }
     }
 

@@ -48,8 +48,8 @@ fn check_complete(spec: &Spec, assignment: &Assignment) {
     for (id, target) in assignment {
         for (topic, partition) in target.iter() {
             assert!(spec.members[id].topics.contains(&topic), "{id} subscribes");
-            assert!(partition < spec.topics[&topic], "it exists");
-            assert!(seen.insert(topic, partition), "given twice");
+            assert!(partition < spec.topics[&topic], "the partition exists");
+            assert!(seen.insert(topic, partition), "assigned twice");
         }
     }
     let subscribed: BTreeSet<_> = spec
@@ -58,7 +58,7 @@ fn check_complete(spec: &Spec, assignment: &Assignment) {
         .flat_map(|m| m.topics.iter())
         .collect();
     let desired: u32 = subscribed.into_iter().map(|topic| spec.topics[topic]).sum();
-    assert_eq!(seen.len(), desired as usize, "all are given");
+    assert_eq!(seen.len(), desired as usize, "all partitions are assigned");
 }
 
 fn spread(assignment: &Assignment) -> usize {
@@ -141,7 +141,7 @@ fn uniform_moves_only_the_partitions_of_a_departed_member() {
         for (id, target) in &after {
             assert!(
                 before[id].is_subset(target),
-                "seed {seed}: {id} keeps all it had"
+                "seed {seed}: {id} keeps its partitions"
             );
         }
         assert!(spread(&after) <= 1);
@@ -165,7 +165,7 @@ fn uniform_moves_only_the_partitions_of_a_new_member() {
         for (id, target) in before {
             assert!(
                 after[&id].is_subset(&target),
-                "seed {seed}: {id} is given nothing new"
+                "seed {seed}: {id} gets no new partition"
             );
         }
     }

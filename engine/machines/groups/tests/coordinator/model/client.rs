@@ -250,7 +250,7 @@ impl Client {
             Response::Failed(failure) => self.handle_error(failure.code),
             // A successful commit confirms membership.
             Response::Committed(_) => {}
-            other => panic!("{other:?} answers no question of this client"),
+            other => panic!("{other:?} matches no request of this client"),
         }
     }
 
@@ -307,7 +307,7 @@ impl Client {
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::UnreleasedInstanceId
             | ErrorCode::InconsistentGroupProtocol => {}
-            other => panic!("{} of {} was told {other}", self.name, self.group),
+            other => panic!("{} of {} received {other}", self.name, self.group),
         }
     }
 

@@ -107,7 +107,7 @@ impl Ledger {
             let at = commits
                 .iter()
                 .position(|commit| ClientOffset::from(Offset(commit.offset)) == fetched.offset);
-            let at = at.expect("what is committed was sent");
+            let at = at.expect("a committed offset was sent");
             assert_ne!(
                 commits[at].outcome,
                 CommitOutcome::Rejected,

@@ -382,7 +382,7 @@ impl World {
             let failed = Input::WriteFailed(*write, ErrorCode::KafkaStorageError);
             self.in_flight.clear();
             self.handle_input(failed);
-            assert!(self.open.is_empty(), "everybody who waited was told");
+            assert!(self.open.is_empty(), "all pending requests got a response");
             self.restart();
         }
     }

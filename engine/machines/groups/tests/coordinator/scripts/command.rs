@@ -65,12 +65,12 @@ pub(crate) fn request(verb: &str, words: &[&str], topics: &TopicsImage) -> (Clie
             required_type: rest.first().map(|word| match *word {
                 "classic" => GroupType::Classic,
                 "consumer" => GroupType::Consumer,
-                other => panic!("{other} is no type"),
+                other => panic!("unknown type {other}"),
             }),
         },
         "list" => Request::List,
         "beat" => Request::ConsumerHeartbeat(heartbeat(group, rest, topics)),
-        other => panic!("{other} is no verb"),
+        other => panic!("unknown verb {other}"),
     };
     (client, request)
 }
@@ -104,7 +104,7 @@ pub(crate) fn set(settings: &mut GroupSettings, change: &str) {
         "max-metadata" => settings.offset_metadata_max_bytes = number,
         "retention" => settings.offsets_retention_ms = number.into(),
         "consumer-session" => settings.consumer_session_timeout_ms = number,
-        other => panic!("{other} is no setting"),
+        other => panic!("unknown setting {other}"),
     }
 }
 
@@ -215,7 +215,7 @@ fn end(words: &[&str]) -> Request {
     let result = match words[1] {
         "commit" => TransactionResult::Commit,
         "abort" => TransactionResult::Abort,
-        other => panic!("nothing ends with {other}"),
+        other => panic!("unknown outcome {other}"),
     };
     Request::EndTransaction {
         marker: TransactionMarker {

@@ -115,7 +115,7 @@ impl Scripted for Machine {
                 };
                 self.handle_input(now, input, &mut lines);
             }
-            other => panic!("{other:?} is no command"),
+            other => panic!("unknown command {other:?}"),
         }
         if !self.has_failed {
             self.check_replay();
@@ -180,10 +180,10 @@ impl Machine {
         let snapshot = self.coordinator.snapshot();
         let expected: Vec<_> = snapshot.iter().map(log::read).collect();
         assert_eq!(read(&log), expected, "from the log");
-        assert_eq!(read(&snapshot), expected, "from itself");
+        assert_eq!(read(&snapshot), expected, "from the snapshot");
         for part in log::parts(snapshot, 1) {
             log.push(part);
-            assert_eq!(read(&log), expected, "from a checkpoint that was cut off");
+            assert_eq!(read(&log), expected, "from a truncated checkpoint");
         }
     }
 }

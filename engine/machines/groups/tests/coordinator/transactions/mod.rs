@@ -57,7 +57,7 @@ fn memory_and_log_match_the_model() {
             sum(|event_counts| event_counts.superseded),
         ];
         let has_coverage = min.iter().all(|times| *times > 5 * seeds.len());
-        assert!(has_coverage, "the runs tried too little: {min:?}");
+        assert!(has_coverage, "insufficient coverage: {min:?}");
     }
 }
 

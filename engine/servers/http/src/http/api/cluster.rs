@@ -269,7 +269,7 @@ fn describe_change(broker: BrokerId, change: Change) -> millrace_console::respon
         at_ms: change.at_ms,
         user: user.filter(|user| user != "ANONYMOUS"),
         address: change.address,
-        text: change.told,
+        text: change.message,
         resource: change.resource,
         operation: change.operation,
         name: change.name,

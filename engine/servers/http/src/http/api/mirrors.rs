@@ -33,7 +33,7 @@ async fn send(
         topics,
         action,
     })
-    .expect("it has no maps");
+    .expect("the value has no maps");
     Ok(mirror::handle_request(request.shard, &request.caller(), &text).await?)
 }
 

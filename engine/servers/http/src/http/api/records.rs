@@ -169,7 +169,7 @@ impl PartitionCursor {
         self.is_touched = true;
         self.records = page.records;
         self.latest = page.reached.map_or(self.latest, |reached| reached.0);
-        let total = page.begun.0.saturating_sub(page.floor.0) as f64;
+        let total = page.start.0.saturating_sub(page.floor.0) as f64;
         let remaining = page.next.0.saturating_sub(page.floor.0) as f64;
         self.part = match self.is_end || total == 0.0 {
             true => 1.0,

@@ -375,7 +375,7 @@ impl Follow {
                 shown: LISTED_BYTES,
             };
             let page = cluster_queries.read(&caller, head.log, requested).await?;
-            self.reported.records += page.next.0.saturating_sub(page.begun.0);
+            self.reported.records += page.next.0.saturating_sub(page.start.0);
             if !page.is_end {
                 // Records arrive faster than they can be sent: count and skip the rest.
                 let end = cluster_queries

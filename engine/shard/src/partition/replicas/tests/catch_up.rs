@@ -20,7 +20,7 @@ async fn reconnect_lagging(batches: u64, min_in_sync: u32) -> Rc<World> {
         leader
             .produce((&outcomes, slot), Acks::Leader, &value)
             .unwrap();
-        until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+        until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
     }
     world.reconnect(2);
     world

@@ -73,13 +73,22 @@ fn a_follower_resumes_inside_a_compacted_range() {
         compact_by_key(&follower);
         let outcomes = Rc::<Outcomes>::default();
         produce(&leader, &outcomes, 0..BEFORE);
-        until("all is acknowledged", || outcomes.len() == BEFORE as usize).await;
-        until("the follower has it", || follower.end() == BEFORE * 10).await;
+        until("all batches are acknowledged", || {
+            outcomes.len() == BEFORE as usize
+        })
+        .await;
+        until("the follower has the records", || {
+            follower.end() == BEFORE * 10
+        })
+        .await;
         world.lose(2);
 
         let total = BEFORE + WHILE_OFFLINE;
         produce(&leader, &outcomes, BEFORE..total);
-        until("all is acknowledged", || outcomes.len() == total as usize).await;
+        until("all batches are acknowledged", || {
+            outcomes.len() == total as usize
+        })
+        .await;
         assert!(compact(&leader).await > BEFORE * 10);
         // A single empty frame spans the follower's end offset.
         let bytes = leader.bytes().await;
@@ -93,7 +102,7 @@ fn a_follower_resumes_inside_a_compacted_range() {
         assert_eq!(expected.len() as u64, KEYS);
         assert_eq!(follower.end(), leader.end());
         assert_eq!(newest(&follower).await, expected);
-        until("it knows what is committed", || {
+        until("the follower's high watermark advances", || {
             follower.partition.high_watermark() == Offset(total * 10)
         })
         .await;
@@ -105,12 +114,12 @@ fn a_follower_resumes_inside_a_compacted_range() {
         world.lose(1);
         until("broker 2 leads", || follower.partition.is_leader()).await;
         produce(&follower, &outcomes, total..total + 10);
-        until("all is acknowledged", || {
+        until("all batches are acknowledged", || {
             outcomes.len() as u64 == total + 10
         })
         .await;
         world.reconnect(1);
-        until("both are in sync", || world.in_sync() == [1, 2]).await;
+        until("both replicas are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(newest(&leader).await, newest(&follower).await);
     });
 }
@@ -124,7 +133,7 @@ fn uncommitted_records_are_not_compacted() {
         compact_by_key(&leader);
         let outcomes = Rc::<Outcomes>::default();
         world.lose(2);
-        until("the leader knows", || {
+        until("the leader sees the ISR shrink", || {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
         })
         .await;
@@ -133,10 +142,13 @@ fn uncommitted_records_are_not_compacted() {
             let produced = leader.produce_keyed((&outcomes, slot), Acks::Leader, record);
             produced.unwrap();
         }
-        until("the leader has it", || outcomes.len() == BEFORE as usize).await;
+        until("the leader acknowledges all batches", || {
+            outcomes.len() == BEFORE as usize
+        })
+        .await;
         assert_eq!(compact(&leader).await, 0);
         world.reconnect(2);
-        until("it is committed", || {
+        until("the records are committed", || {
             leader.partition.high_watermark() == Offset(BEFORE * 10)
         })
         .await;

@@ -24,10 +24,10 @@ async fn filled(replicas: u32, min_in_sync: u32) -> (Rc<World>, Rc<Broker>) {
     for slot in 0..BATCHES {
         leader.produce((outcomes, slot), Acks::All, "one").unwrap();
         if slot % 100 == 0 {
-            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+            until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
         }
     }
-    until("all is acknowledged", || {
+    until("all batches are acknowledged", || {
         outcomes.len() == usize::try_from(BATCHES).unwrap()
     })
     .await;
@@ -65,13 +65,16 @@ async fn await_rejoin(world: &World) {
         millrace_runtime::sleep(Duration::from_millis(5)).await;
     }
     let (first, second) = (world.broker(1), world.broker(2));
-    until("both have the same", || {
+    until("both replicas converge", || {
         let marks = [&first, &second].map(|broker| broker.partition.high_watermark().0);
         first.end() == second.end() && marks == [first.end(); 2]
     })
     .await;
     assert!(first.end() > BATCHES * 10);
-    assert!(first.bytes().await == second.bytes().await, "they differ");
+    assert!(
+        first.bytes().await == second.bytes().await,
+        "the logs differ"
+    );
     for broker in [first, second] {
         assert_eq!(broker.partition.log().lost(), [], "nothing is lost");
     }
@@ -92,7 +95,7 @@ fn a_corrupt_leader_resigns_and_refetches_from_its_successor() {
     run(|| async {
         let (world, _) = filled(2, 1).await;
         damage(&world, 1).await;
-        until("the other leads", || world.leader() == Some(2)).await;
+        until("broker 2 is the leader", || world.leader() == Some(2)).await;
         await_rejoin(&world).await;
     });
 }
@@ -120,14 +123,14 @@ async fn append_and_reelect(world: &World, outcomes: &Rc<Outcomes>, first: u64) 
             .produce((outcomes, slot), Acks::Leader, "one")
             .unwrap();
         if slot % 100 == 99 {
-            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+            until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
         }
     }
     // To be in sync in a new epoch, the follower needs all earlier records.
     let before = leader.partition.leader_epoch();
     world.lose(1);
     world.reconnect(1);
-    until("it leads again", || {
+    until("the broker is the leader again", || {
         leader.partition.leading_epoch() > Some(before)
     })
     .await;
@@ -139,13 +142,13 @@ fn an_eligible_replica_ending_just_after_the_damage_takes_over() {
     run(|| async {
         let world = World::new(2, 2).await;
         let leader = world.broker(1);
-        until("both are in sync", || {
+        until("both replicas are in sync", || {
             leader.partition.is_leader() && world.in_sync() == [1, 2]
         })
         .await;
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
-        until("it is acknowledged", || outcomes.of(0).is_some()).await;
+        until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(2);
         append_and_reelect(&world, &outcomes, 1).await;
         damage(&world, 1).await;
@@ -165,7 +168,7 @@ fn records_also_missing_on_the_eligible_replica_are_skipped() {
         append_and_reelect(&world, &outcomes, 0).await;
         world.damage(1);
         world.reconnect(2);
-        until("both are in sync", || world.in_sync() == [1, 2]).await;
+        until("both replicas are in sync", || world.in_sync() == [1, 2]).await;
         assert_eq!(leader.partition.log().lost().len(), 1);
     });
 }
@@ -181,11 +184,14 @@ fn a_retry_of_a_lost_batch_is_not_acknowledged() {
         for slot in 1..BATCHES {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
             if slot % 100 == 99 {
-                until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+                until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
             }
         }
         damage(&world, 1).await;
-        until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
+        until("the damaged range is skipped", || {
+            leader.partition.is_lost_at(Offset(0))
+        })
+        .await;
         let (end, retry) = (
             leader.end(),
             leader.produce_in_order((&outcomes, BATCHES), 0),
@@ -203,12 +209,12 @@ fn an_electable_replica_is_not_truncated() {
     run(|| async {
         let (world, leader) = filled(3, 2).await;
         damage(&world, 1).await;
-        until("the other leads", || world.leader() == Some(2)).await;
+        until("broker 2 is the leader", || world.leader() == Some(2)).await;
         millrace_runtime::sleep(Duration::from_millis(300)).await;
         assert!(leader.partition.log().has_damage());
         assert_eq!(leader.end(), BATCHES * 10);
         world.reconnect(3);
-        until("all are in sync", || world.in_sync() == [1, 2, 3]).await;
+        until("all replicas are in sync", || world.in_sync() == [1, 2, 3]).await;
         assert!(!leader.partition.log().has_damage());
         assert!(leader.bytes().await == world.broker(2).bytes().await);
     });
@@ -235,9 +241,9 @@ fn the_last_replica_in_sync_hands_over_to_an_eligible_one_if_recovery_finds_dama
         millrace_runtime::sleep(Duration::from_millis(300)).await;
         assert_eq!(leader.partition.log().lost(), []);
         world.reconnect(2);
-        until("the other leads", || world.leader() == Some(2)).await;
+        until("broker 2 is the leader", || world.leader() == Some(2)).await;
         world.reconnect(3);
-        until("all are in sync", || world.in_sync() == [1, 2, 3]).await;
+        until("all replicas are in sync", || world.in_sync() == [1, 2, 3]).await;
         assert_eq!(leader.partition.log().lost(), []);
         assert_eq!(leader.end(), BATCHES * 10);
         assert!(leader.bytes().await == world.broker(2).bytes().await);
@@ -249,9 +255,15 @@ fn a_replica_needed_for_min_isr_withdraws_before_truncation() {
     run(|| async {
         let (world, leader) = filled(2, 2).await;
         damage(&world, 1).await;
-        until("it withdraws", || leader.partition.awaits_withdrawal()).await;
+        until("the leader requests its withdrawal", || {
+            leader.partition.awaits_withdrawal()
+        })
+        .await;
         world.lose(2);
-        until("it leads again", || leader.partition.is_leader()).await;
+        until("the broker is the leader again", || {
+            leader.partition.is_leader()
+        })
+        .await;
         assert!(!leader.partition.awaits_withdrawal());
         assert_eq!(leader.end(), BATCHES * 10);
         world.reconnect(2);
@@ -281,7 +293,13 @@ fn damage_is_skipped_if_the_eligible_replica_returns_the_leadership() {
         damage_and_recover(&world, 2).await;
         damage_and_recover(&world, 1).await;
         world.reconnect(2);
-        until("it is skipped", || leader.partition.is_lost_at(Offset(0))).await;
-        until("it leads again", || leader.partition.is_leader()).await;
+        until("the damaged range is skipped", || {
+            leader.partition.is_lost_at(Offset(0))
+        })
+        .await;
+        until("the broker is the leader again", || {
+            leader.partition.is_leader()
+        })
+        .await;
     });
 }

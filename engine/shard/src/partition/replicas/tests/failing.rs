@@ -15,7 +15,7 @@ async fn produce(broker: &Broker, (outcomes, slot): (&Rc<Outcomes>, &mut u64), a
         *slot += 1;
         let at = *slot;
         if broker.produce((outcomes, at), acks, "again").is_ok() {
-            until("its fate is known", || outcomes.of(at).is_some()).await;
+            until("the append completes", || outcomes.of(at).is_some()).await;
             if outcomes.of(at) == Some(ErrorCode::None) {
                 return;
             }
@@ -40,11 +40,14 @@ fn a_failed_leader_resigns_to_an_in_sync_replica() {
         slot += 1;
         // The batch is admitted but never written.
         first.produce((&outcomes, slot), Acks::All, "lost").unwrap();
-        until("its fate is known", || outcomes.of(slot).is_some()).await;
+        until("the append completes", || outcomes.of(slot).is_some()).await;
         assert_ne!(outcomes.of(slot), Some(ErrorCode::None));
-        until("another leads", || world.leader() == Some(2)).await;
+        until("broker 2 is elected", || world.leader() == Some(2)).await;
         let second = world.broker(2);
-        until("and knows it", || second.partition.is_leader()).await;
+        until("broker 2 becomes the leader", || {
+            second.partition.is_leader()
+        })
+        .await;
         assert_eq!(world.in_sync(), [2, 3]);
         produce(&second, (&outcomes, &mut slot), Acks::All).await;
         assert!(
@@ -63,17 +66,20 @@ fn the_only_in_sync_replica_stays_leader_and_rejects_writes() {
         let first = world.broker(1);
         until("broker 1 leads", || first.partition.is_leader()).await;
         world.lose(2);
-        until("it is alone in sync", || world.in_sync() == [1]).await;
+        until("the ISR contains only the leader", || {
+            world.in_sync() == [1]
+        })
+        .await;
         let outcomes = Rc::<Outcomes>::default();
         let mut slot = 0;
         produce(&first, (&outcomes, &mut slot), Acks::All).await;
         world.fail_disk(1);
         slot += 1;
         first.produce((&outcomes, slot), Acks::All, "lost").unwrap();
-        until("its fate is known", || outcomes.of(slot).is_some()).await;
-        until("it takes no more", || !first.partition.is_leader()).await;
+        until("the append completes", || outcomes.of(slot).is_some()).await;
+        until("the leader steps down", || !first.partition.is_leader()).await;
         sleep(Duration::from_millis(50)).await;
-        assert_eq!(world.leader(), Some(1), "there is no better one");
+        assert_eq!(world.leader(), Some(1), "no other replica is eligible");
         let rejected = first.produce((&outcomes, 0), Acks::Leader, "late");
         assert_eq!(rejected, Err(ErrorCode::KafkaStorageError));
     });
@@ -84,13 +90,16 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
     run(|| async {
         let world = World::new(1, 1).await;
         let broker = world.broker(1);
-        until("it leads", || broker.partition.is_leader()).await;
+        until("the node is the leader", || broker.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
         broker.produce_in_order((&outcomes, 0), 0).unwrap();
-        until("it is stored", || outcomes.of(0) == Some(ErrorCode::None)).await;
+        until("the append succeeds", || {
+            outcomes.of(0) == Some(ErrorCode::None)
+        })
+        .await;
         let full = world.fill_disk(1);
         broker.produce_in_order((&outcomes, 1), 1).unwrap();
-        until("its fate is known", || outcomes.of(1).is_some()).await;
+        until("the append completes", || outcomes.of(1).is_some()).await;
         assert_eq!(outcomes.of(1), Some(ErrorCode::KafkaStorageError));
         drop(full);
         let mut slot = 10;
@@ -101,7 +110,7 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
         assert_eq!(following, Err(ErrorCode::KafkaStorageError));
         for (slot, n) in [(3, 1), (4, 2)] {
             broker.produce_in_order((&outcomes, slot), n).unwrap();
-            until("it is stored", || {
+            until("the append succeeds", || {
                 outcomes.of(slot) == Some(ErrorCode::None)
             })
             .await;

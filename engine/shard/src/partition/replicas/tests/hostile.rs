@@ -67,7 +67,7 @@ async fn leader(world: &Rc<World>) -> Rc<Broker> {
     until("broker 1 leads", || leader.partition.is_leader()).await;
     let outcomes = Rc::<Outcomes>::default();
     leader.produce((&outcomes, 0), Acks::Leader, "one").unwrap();
-    until("it is there", || outcomes.of(0).is_some()).await;
+    until("the append completes", || outcomes.of(0).is_some()).await;
     leader
 }
 
@@ -257,7 +257,7 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
         let world = World::new(2, 1).await;
         let first = leader(&world).await;
         let follower = world.broker(2);
-        until("the follower has it", || follower.end() == 10).await;
+        until("the follower has the records", || follower.end() == 10).await;
         let frames = first.bytes().await;
         let (fake_leader, receiver) = flume::bounded(8);
         *world.fake_leader.borrow_mut() = Some(fake_leader);
@@ -302,7 +302,7 @@ fn invalid_leader_messages_do_not_affect_the_follower() {
         drop(receiver);
         let outcomes = Rc::<Outcomes>::default();
         first.produce((&outcomes, 1), Acks::All, "two").unwrap();
-        until("both have all", || {
+        until("both replicas commit all records", || {
             [&first, &follower]
                 .iter()
                 .all(|broker| broker.partition.high_watermark() == Offset(20))

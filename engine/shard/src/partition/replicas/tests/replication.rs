@@ -40,8 +40,8 @@ fn appends_are_acknowledged_after_full_replication() {
         for slot in 0..200 {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
-        assert_eq!(outcomes.len(), 0, "nobody has anything yet");
-        until("all is acknowledged", || outcomes.len() == 200).await;
+        assert_eq!(outcomes.len(), 0, "no batch is acknowledged yet");
+        until("all batches are acknowledged", || outcomes.len() == 200).await;
         assert!((0..200).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
         await_convergence(&world, &[1, 2, 3], 2000).await;
         assert_eq!(world.in_sync(), [1, 2, 3]);
@@ -80,10 +80,10 @@ fn a_follower_receives_the_watermark_even_without_frames() {
         let outcomes = Rc::<Outcomes>::default();
         for slot in 0..30 {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
-            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+            until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
             let follower = world.broker(2);
             let end = Offset((slot + 1) * 10);
-            until("the follower knows", || {
+            until("the follower's high watermark advances", || {
                 follower.partition.high_watermark() == end
             })
             .await;
@@ -101,10 +101,10 @@ fn a_follower_removes_nothing_that_its_leader_has() {
         for slot in 0..1_000 {
             leader.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
-        until("all is acknowledged", || outcomes.len() == 1_000).await;
+        until("all batches are acknowledged", || outcomes.len() == 1_000).await;
         await_convergence(&world, &[1, 2], 10_000).await;
         let log = follower.partition.log();
-        assert!(log.stats().segments > 2, "there is something to remove");
+        assert!(log.stats().segments > 2, "the log has removable segments");
         let settings = TopicSettings {
             retention_ms: Some(1),
             ..TopicSettings::clone(&log.settings())
@@ -114,7 +114,7 @@ fn a_follower_removes_nothing_that_its_leader_has() {
         assert_eq!(log.log_start(), Offset::ZERO);
         let start = leader.partition.delete_before(Some(Offset(9_000))).await;
         assert_eq!(start, Ok(Offset(9_000)));
-        until("the follower's log starts there", || {
+        until("the follower's log start offset advances", || {
             log.log_start() == Offset(9_000)
         })
         .await;
@@ -134,7 +134,7 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
         for slot in 0..20 {
             first.produce((&outcomes, slot), Acks::All, "one").unwrap();
         }
-        until("all is acknowledged", || outcomes.len() == 20).await;
+        until("all batches are acknowledged", || outcomes.len() == 20).await;
 
         world.lose(1);
         // The leader has not yet noticed that it is isolated.
@@ -147,7 +147,10 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
                 .unwrap();
         }
         let last = 1000 + DIVERGENT_BATCHES - 1;
-        until("its own are acknowledged", || outcomes.of(last).is_some()).await;
+        until("the old leader acknowledges its batches", || {
+            outcomes.of(last).is_some()
+        })
+        .await;
         assert_eq!(outcomes.of(last + DIVERGENT_BATCHES), None);
         assert_eq!(first.end(), 200 + 20 * DIVERGENT_BATCHES);
         assert_eq!(first.partition.high_watermark(), Offset(200));
@@ -155,21 +158,21 @@ fn a_deposed_leader_truncates_to_the_new_leaders_log() {
         let second = world.broker(2);
         until("broker 2 leads", || second.partition.is_leader()).await;
         assert!(second.partition.leader_epoch() > LeaderEpoch(0));
-        until("broker 2 knows what is committed", || {
+        until("the high watermark of broker 2 advances", || {
             second.partition.visible_end() == Some(Offset(200))
         })
         .await;
         for slot in 200..210 {
             second.produce((&outcomes, slot), Acks::All, "two").unwrap();
         }
-        until("the new leader's are acknowledged", || {
+        until("the new leader acknowledges its batches", || {
             (200..210).all(|slot| outcomes.of(slot) == Some(ErrorCode::None))
         })
         .await;
         assert_eq!(world.in_sync(), [2, 3]);
 
         world.reconnect(1);
-        until("what waited at broker 1 is told", || {
+        until("the pending appends of broker 1 complete", || {
             outcomes.of(last + DIVERGENT_BATCHES).is_some()
         })
         .await;
@@ -206,17 +209,23 @@ fn a_proposed_replica_lost_before_the_metadata_update_does_not_block_acks() {
         let outcomes = Rc::<Outcomes>::default();
         world.lose(2);
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
-        until("the leader is alone in sync", || world.in_sync() == [1]).await;
+        until("the ISR contains only the leader", || {
+            world.in_sync() == [1]
+        })
+        .await;
         world.proposals_to_drop.set(2);
         world.reconnect(2);
-        until("it is proposed", || world.proposals_to_drop.get() < 2).await;
+        until("the ISR change is proposed", || {
+            world.proposals_to_drop.get() < 2
+        })
+        .await;
         world.lose(2);
         leader.produce((&outcomes, 1), Acks::All, "one").unwrap();
-        until("all is acknowledged", || outcomes.len() == 2).await;
+        until("all batches are acknowledged", || outcomes.len() == 2).await;
         assert!((0..2).all(|slot| outcomes.of(slot) == Some(ErrorCode::None)));
         world.reconnect(2);
         await_convergence(&world, &[1, 2], 20).await;
-        until("both are in sync", || world.in_sync() == [1, 2]).await;
+        until("both replicas are in sync", || world.in_sync() == [1, 2]).await;
     });
 }
 
@@ -228,17 +237,17 @@ fn nothing_is_acknowledged_below_min_isr() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
-        until("it is acknowledged", || outcomes.of(0).is_some()).await;
+        until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(3);
         // The follower is isolated but not yet fenced, so new appends wait for it.
         world.lose(2);
         let pending = leader.produce((&outcomes, 1), Acks::All, "one");
         if pending.is_ok() {
-            until("it is told", || outcomes.of(1).is_some()).await;
+            until("the append completes", || outcomes.of(1).is_some()).await;
             let result = outcomes.of(1);
             assert_eq!(result, Some(ErrorCode::NotEnoughReplicasAfterAppend));
         }
-        until("the leader knows", || {
+        until("the leader sees the ISR shrink", || {
             leader.partition.in_sync().is_some_and(|set| set.len() == 1)
         })
         .await;
@@ -246,20 +255,23 @@ fn nothing_is_acknowledged_below_min_isr() {
         assert_eq!(rejected, Err(ErrorCode::NotEnoughReplicas));
         let end = leader.end();
         leader.produce((&outcomes, 3), Acks::Leader, "one").unwrap();
-        until("it has it", || outcomes.of(3) == Some(ErrorCode::None)).await;
+        until("the append succeeds", || {
+            outcomes.of(3) == Some(ErrorCode::None)
+        })
+        .await;
         assert_eq!(
             leader.partition.high_watermark(),
             Offset(10),
             "not committed"
         );
         world.reconnect(2);
-        until("two are in sync", || world.in_sync() == [1, 2]).await;
-        until("it is committed", || {
+        until("two replicas are in sync", || world.in_sync() == [1, 2]).await;
+        until("the records are committed", || {
             leader.partition.high_watermark() == Offset(end + 10)
         })
         .await;
         leader.produce((&outcomes, 4), Acks::All, "one").unwrap();
-        until("it is acknowledged", || {
+        until("the batch is acknowledged", || {
             outcomes.of(4) == Some(ErrorCode::None)
         })
         .await;
@@ -274,7 +286,7 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
         until("broker 1 leads", || leader.partition.is_leader()).await;
         let outcomes = Rc::<Outcomes>::default();
         leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
-        until("it is acknowledged", || outcomes.of(0).is_some()).await;
+        until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
         world.lose(2);
         world.lose(3);
         for slot in 1..3000 {
@@ -282,10 +294,10 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
                 .produce((&outcomes, slot), Acks::All, "some more of a value")
                 .unwrap();
             if slot % 100 == 0 {
-                until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+                until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
             }
         }
-        until("all is acknowledged", || outcomes.len() == 3000).await;
+        until("all batches are acknowledged", || outcomes.len() == 3000).await;
         world.reconnect(2);
         await_convergence(&world, &[1, 2], 30_000).await;
         // The offset is inside a batch. A replica that resets copies the whole batch.
@@ -299,7 +311,7 @@ fn a_long_absent_follower_restarts_its_log_or_reads_from_the_device() {
         world.reconnect(3);
         until("broker 3 is in sync", || world.in_sync() == [1, 2, 3]).await;
         let third = world.broker(3);
-        until("the new replica starts there, too", || {
+        until("the new replica has the same log start offset", || {
             third.partition.log().log_start() == Offset(25_005)
         })
         .await;
@@ -320,9 +332,13 @@ fn a_lagging_follower_catches_up_while_producer_load_is_sampled() {
             leader
                 .produce((&outcomes, slot), Acks::All, &value)
                 .unwrap();
-            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+            until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
         }
-        assert_eq!(world.load_samples.get(), 0, "nobody catches up yet");
+        assert_eq!(
+            world.load_samples.get(),
+            0,
+            "no follower is catching up yet"
+        );
         world.reconnect(2);
         await_convergence(&world, &[1, 2], 600).await;
         // The leader samples the producer load before and after it pauses the catch-up.
@@ -354,7 +370,7 @@ fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_ol
                 .produce_of((&outcomes, slot), Acks::All, (None, ""), stamp)
                 .unwrap();
             if slot % 500 == 499 {
-                until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+                until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
             }
         }
         leader.partition.delete_before(None).await.unwrap();
@@ -362,7 +378,10 @@ fn a_restarted_log_gets_the_producers_of_deleted_segments_unless_peers_may_be_ol
         for (n, level) in [(2, QUEUES - 1), (3, QUEUES)] {
             world.level.set(level);
             world.reconnect(n);
-            until("it has caught up", || world.broker(n).end() == leader.end()).await;
+            until("the follower has caught up", || {
+                world.broker(n).end() == leader.end()
+            })
+            .await;
         }
         assert!(producers(2).len() < PRODUCERS / 2);
         assert_eq!(producers(3).len(), PRODUCERS);
@@ -379,7 +398,7 @@ fn a_batch_that_maintenance_writes_is_acknowledged_before_maintenance_ends() {
         world.lose(2);
         let commit = async |slot| {
             leader.produce((&outcomes, slot), Acks::All, "v").unwrap();
-            until("it is acknowledged", || outcomes.of(slot).is_some()).await;
+            until("the batch is acknowledged", || outcomes.of(slot).is_some()).await;
         };
         commit(0).await;
         let slow_maintenance = async {

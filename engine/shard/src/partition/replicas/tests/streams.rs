@@ -13,7 +13,7 @@ async fn commit(world: &World) {
         .broker(1)
         .produce((&outcomes, 0), Acks::All, "v")
         .unwrap();
-    until("it is acknowledged", || outcomes.of(0).is_some()).await;
+    until("the batch is acknowledged", || outcomes.of(0).is_some()).await;
     assert_eq!(outcomes.of(0), Some(ErrorCode::None));
 }
 
