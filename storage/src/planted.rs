@@ -63,7 +63,7 @@ millrace_model::planted_faults! {
     /// A move removes the source before the placement is recorded.
     MoveRemovesSourceFirst,
     /// A re-created log gets the same generation as its predecessor.
-    JournalLifeRepeats,
+    JournalGenerationRepeats,
     /// Records of open transactions are uploaded.
     UploadAboveStable,
     /// Records are uploaded before they are durable.

@@ -54,7 +54,7 @@ impl<D: Disk> Log<D> {
             }
             return Ok(());
         }
-        let generation = match is_planted(Planted::JournalLifeRepeats) {
+        let generation = match is_planted(Planted::JournalGenerationRepeats) {
             true => 1,
             false => fastrand::u32(1..),
         };

@@ -13,7 +13,7 @@ use crate::tail::TailPage;
 use crate::watch::{GateGuard, either};
 use millrace_model::Offset;
 
-/// The maximum bytes between two syncs of a log that [writes in bulk](Log::write_in_bulk). This
+/// The maximum bytes between two syncs of a log that [writes in bulk](Log::set_bulk_writes). This
 /// covers several writes and syncs in a few milliseconds.
 const BULK_BYTES: u64 = 4 << 20;
 

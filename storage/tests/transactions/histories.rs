@@ -89,7 +89,7 @@ fn check(world: &World, random: &mut Rng, context: &str) {
     let consumed = world.read(from, random.usize(1..4_000));
     let expected = world.expected(from);
     let context = &format!(
-        "{context}, from {from}: told {:?}, model {:?}\n{entries:?}",
+        "{context}, from {from}: reported {:?}, model {:?}\n{entries:?}",
         world.aborted(from, stable),
         model::aborted(entries, from, stable)
     );

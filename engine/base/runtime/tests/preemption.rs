@@ -109,7 +109,7 @@ fn completes_rounds(timer: Duration) -> bool {
 }
 
 /// A frequent preemption timer simulates the rare completion of a cancelled one. Without a
-/// backstop, one round in a hundred hangs. On a slow machine, the shorter timers always fire before
+/// fallback timer, one round in a hundred hangs. On a slow machine, the shorter timers always fire before
 /// any task runs.
 #[test]
 fn an_executor_that_sleeps_with_pending_work_wakes_itself() {

@@ -234,7 +234,11 @@ impl Group {
         self.offsets.is_empty() && self.members.has_no_state()
     }
 
-    fn has_capacity_for(&self, context: &GroupContext<'_>, offset: &crate::AlterOffsets) -> bool {
+    fn has_capacity_for(
+        &self,
+        context: &GroupContext<'_>,
+        offset: &crate::PartitionCommit,
+    ) -> bool {
         let pending = &self.offsets.pending;
         context
             .transaction
@@ -251,7 +255,7 @@ impl Group {
     }
 }
 
-impl crate::AlterOffsets {
+impl crate::PartitionCommit {
     fn check(&self, context: &GroupContext<'_>) -> ErrorCode {
         let max_metadata = context.settings.offset_metadata_max_bytes;
         let topic = context.topics.by_name.get(&self.topic);

@@ -58,8 +58,8 @@ pub use millrace_model::{TopicImage, TopicsImage};
 pub use permissions::{Identity, TopicAcls, TopicPermissions};
 pub use record::{GroupRecord, RecordError};
 pub use request::{
-    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat,
-    FetchOffsets, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OwnedPartitions, Request,
+    Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat, FetchOffsets,
+    Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OwnedPartitions, PartitionCommit, Request,
     SyncGroup, TransactionalCommit,
 };
 pub use response::{

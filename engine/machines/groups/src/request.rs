@@ -230,7 +230,7 @@ pub struct CommitOffset {
     /// A retention in milliseconds that overrides the broker's (versions up to 4).
     pub retention_ms: Option<u64>,
     /// The offsets to commit.
-    pub offsets: Vec<AlterOffsets>,
+    pub offsets: Vec<PartitionCommit>,
 }
 
 /// A TxnOffsetCommit request (KIP-98, KIP-447). The caller must have verified that the producer's
@@ -247,7 +247,7 @@ pub struct TransactionalCommit {
 
 /// An offset to commit for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AlterOffsets {
+pub struct PartitionCommit {
     /// The topic's name.
     pub topic: String,
     /// The partition.

@@ -50,7 +50,7 @@ pub(crate) fn max_bytes_of_member(
 mod tests {
     use super::*;
     use crate::record::{ClassicGroupValue, ClassicMemberValue, OffsetValue};
-    use crate::{AlterOffsets, ClientOffset, CommittedOffset, GroupRecord};
+    use crate::{ClientOffset, CommittedOffset, GroupRecord, PartitionCommit};
     use millrace_model::{BatchBuilder, BatchSpec, LeaderEpoch, Timestamp};
 
     fn batch_len(records: &[GroupRecord]) -> usize {
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_commit_fits_its_estimated_size() {
-        let offset = |partition| AlterOffsets {
+        let offset = |partition| PartitionCommit {
             topic: "a-topic".to_owned(),
             partition,
             committed: CommittedOffset {

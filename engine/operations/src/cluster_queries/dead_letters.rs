@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_groups::{
-    AlterOffsets, CommitOffset, CommittedOffset, FetchOffsets, Request, Response,
+    CommitOffset, CommittedOffset, FetchOffsets, PartitionCommit, Request, Response,
 };
 use millrace_macros::boxed;
 use millrace_model::{BrokerId, ErrorCode, LogId, Offset, PartitionId, Timestamp};
@@ -252,7 +252,7 @@ pub(super) async fn store_progress(
         member: String::new(),
         instance: None,
         retention_ms: Some(u64::MAX),
-        offsets: vec![AlterOffsets {
+        offsets: vec![PartitionCommit {
             topic: topic.to_owned(),
             partition,
             committed,

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use millrace_console::mirror::GroupCopy;
 use millrace_groups::share::StartOffset;
 use millrace_groups::{
-    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, Request,
+    Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, PartitionCommit, Request,
     Response,
 };
 use millrace_kafka::{
@@ -308,7 +308,7 @@ pub(super) async fn store(shard: &Rc<Shard>, copy: GroupOffsets) -> Result<Kept,
     let offsets = copy
         .offsets
         .iter()
-        .map(|(partition, offset, metadata)| AlterOffsets {
+        .map(|(partition, offset, metadata)| PartitionCommit {
             topic: copy.topic.clone(),
             partition: *partition,
             committed: CommittedOffset {

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_groups::{
-    AlterOffsets, DescribedGroup, DescribedOffset, Failure, GroupType, Identity, Request, Response,
-    TopicAcls, TopicPermissions,
+    DescribedGroup, DescribedOffset, Failure, GroupType, Identity, PartitionCommit, Request,
+    Response, TopicAcls, TopicPermissions,
 };
 use millrace_model::ErrorCode;
 use millrace_replication::Rejection;
@@ -49,11 +49,11 @@ pub(super) fn authorize(
         |operation, topic: &str| caller.has_permission(operation, Resource::topic(topic));
     Ok(match request {
         Request::Commit(commit) => {
-            let is_rejected = |it: &AlterOffsets| !is_allowed(Operation::Read, &it.topic);
+            let is_rejected = |it: &PartitionCommit| !is_allowed(Operation::Read, &it.topic);
             remove_denied(&mut commit.offsets, is_rejected)
         }
         Request::CommitInTransaction(commit) => {
-            let is_rejected = |it: &AlterOffsets| !is_allowed(Operation::Read, &it.topic);
+            let is_rejected = |it: &PartitionCommit| !is_allowed(Operation::Read, &it.topic);
             remove_denied(&mut commit.commit.offsets, is_rejected)
         }
         Request::DeleteOffsets { partitions, .. } => {

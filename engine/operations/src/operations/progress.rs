@@ -12,8 +12,8 @@ use futures_lite::future::poll_once;
 use millrace_console::responses::Member;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{
-    AlterOffsets, CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset,
-    Failure, FetchOffsets, GroupState, GroupType, ListedGroup, Request, Response,
+    CommitOffset, CommittedOffset, DescribedGroup, DescribedMember, DescribedOffset, Failure,
+    FetchOffsets, GroupState, GroupType, ListedGroup, PartitionCommit, Request, Response,
 };
 use millrace_macros::boxed;
 use millrace_model::{ErrorCode, LogId, Offset, PartitionId, Timestamp};
@@ -169,7 +169,7 @@ pub async fn set_offsets(
     offsets: Vec<(String, u32, u64)>,
 ) -> Result<Vec<ErrorCode>, Rejection> {
     let offsets = offsets.into_iter();
-    let offsets = offsets.map(|(topic, partition, offset)| AlterOffsets {
+    let offsets = offsets.map(|(topic, partition, offset)| PartitionCommit {
         topic,
         partition,
         committed: CommittedOffset {

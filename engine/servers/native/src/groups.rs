@@ -168,7 +168,7 @@ fn heartbeat_from_wire(heartbeat: GroupHeartbeat) -> groups::ConsumerHeartbeat {
 }
 
 fn commit_from_wire(commit: GroupCommit) -> groups::CommitOffset {
-    let offset = |offset: millrace_wire::CommitOffset| groups::AlterOffsets {
+    let offset = |offset: millrace_wire::CommitOffset| groups::PartitionCommit {
         topic: offset.topic,
         partition: offset.partition,
         committed: groups::CommittedOffset {

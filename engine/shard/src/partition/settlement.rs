@@ -146,7 +146,7 @@ impl Partition {
     }
 
     /// Returns the memory of the unwritten batches to the budgets, and times out their requests.
-    /// The batches stay in the log, so the directory must be [closed](super::Intake::Closed) until
+    /// The batches stay in the log, so the directory must be [closed](super::Admission::Closed) until
     /// they are written.
     pub(crate) fn release_unwritten(&self) {
         self.settle();

@@ -44,7 +44,7 @@ pub(super) async fn next_producer(
                 return Err(control::unexpected(response));
             }
             Err(error) if error.is_retriable() && runtime.now() < until => {
-                tracing::debug!(%error, "retrying a request to the transaction coordinator");
+                tracing::debug!(target: "millrace_client::transactions::asking", %error, "retrying a request to the transaction coordinator");
             }
             Err(error) => return Err(error),
         }

@@ -103,7 +103,7 @@ fn a_journal_that_is_broken_is_caught() {
         Planted::ForgottenSequences,
         Planted::JournalHolesPassed,
         Planted::JournalKeepsStuck,
-        Planted::JournalLifeRepeats,
+        Planted::JournalGenerationRepeats,
         Planted::JournalForgetsQueued,
         Planted::JournalNotSynced,
         Planted::JournalReleasedUnsynced,

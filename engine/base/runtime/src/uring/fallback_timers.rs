@@ -66,7 +66,7 @@ impl FallbackTimers {
     }
 }
 
-/// Awaits a future that completes on glommio's rings, and sets the backstop as soon as it is woken.
+/// Awaits a future that completes on glommio's rings, and sets the fallback timer as soon as it is woken.
 pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut awaiting = None;
@@ -78,7 +78,7 @@ pub(super) async fn set_by<F: Future>(future: F) -> F::Output {
     .await
 }
 
-/// A waker that sets the backstop. It does nothing after the wait has ended, because the shard may
+/// A waker that sets the fallback timer. It does nothing after the wait has ended, because the shard may
 /// be idle again.
 struct ArmingWaker(Weak<Waker>);
 

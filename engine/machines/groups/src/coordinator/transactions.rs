@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, GroupSettings, Input,
+        Client, ClientOffset, CommitOffset, CommittedOffset, GroupSettings, Input, PartitionCommit,
         Request, TopicImage, TopicsImage,
     };
 
@@ -146,7 +146,7 @@ mod tests {
     }
 
     fn stage(coordinator: &mut Coordinator, group: &str, producer: i64) -> Response {
-        let offset = AlterOffsets {
+        let offset = PartitionCommit {
             topic: "a".to_owned(),
             partition: 0,
             committed: CommittedOffset {

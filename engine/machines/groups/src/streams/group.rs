@@ -12,7 +12,7 @@ use super::{GroupMetadata, StreamsRecord, Task, Topology, failure, hash};
 use crate::context::GroupContext;
 use crate::deadlines::{Deadlines, after};
 use crate::{
-    AlterOffsets, CommitOffset, Failure, FetchOffsets, GroupRecord, GroupState, TopicsImage,
+    CommitOffset, Failure, FetchOffsets, GroupRecord, GroupState, PartitionCommit, TopicsImage,
 };
 
 /// A Streams group.
@@ -163,7 +163,7 @@ impl StreamsGroup {
             return Ok(());
         }
         let current = &self.member(&commit.member)?.current;
-        let was_owned = |offset: &AlterOffsets| {
+        let was_owned = |offset: &PartitionCommit| {
             let task = self.readers.get(&offset.topic).map(|id| Task {
                 subtopology: Arc::clone(id),
                 partition: offset.partition,

@@ -2,7 +2,7 @@
 
 use millrace_groups::streams::{StatusCode, StreamsHeartbeat, Task};
 use millrace_groups::{
-    AlterOffsets, ClientOffset, CommitOffset, CommittedOffset, Request, TransactionalCommit,
+    ClientOffset, CommitOffset, CommittedOffset, PartitionCommit, Request, TransactionalCommit,
 };
 use millrace_model::ErrorCode::{
     self, FencedMemberEpoch, GroupIdNotFound, GroupMaxSizeReached, IllegalGeneration,
@@ -144,7 +144,7 @@ fn commit(epoch: i32, partition: u32) -> CommitOffset {
         member: "a".into(),
         instance: None,
         retention_ms: None,
-        offsets: vec![AlterOffsets {
+        offsets: vec![PartitionCommit {
             topic: "in".into(),
             partition,
             committed,

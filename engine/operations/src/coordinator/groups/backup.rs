@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_groups::share::ShareOperation;
 use millrace_groups::{
-    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, GroupType,
+    Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, GroupType, PartitionCommit,
     Request, Response,
 };
 use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset};
@@ -112,7 +112,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
 /// Commits those offsets that a group of this broker does not have yet.
 pub(crate) async fn import(shard: &Rc<Shard>, backup: GroupBackup) -> Result<(), Rejection> {
     let send = |request| Groups::of(shard).call(Client::default(), request);
-    let offsets = backup.offsets.into_iter().map(|it| AlterOffsets {
+    let offsets = backup.offsets.into_iter().map(|it| PartitionCommit {
         topic: shard
             .metadata()
             .name(it.topic_id.parse().unwrap_or_default())

@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_groups::{AlterOffsets, Input, Request, TopicsImage};
+use millrace_groups::{Input, PartitionCommit, Request, TopicsImage};
 use millrace_model::{GROUP_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use millrace_runtime::sleep;
 use millrace_shard::shard::Shard;
@@ -114,7 +114,7 @@ impl Images {
                 .and_then(|delivered| delivered.by_name.get(name));
             topic.is_some_and(|topic| partition < topic.partitions) && !deleted.contains(name)
         };
-        let are_known = |offsets: &[AlterOffsets]| {
+        let are_known = |offsets: &[PartitionCommit]| {
             let mut offsets = offsets.iter();
             offsets.all(|offset| is_known(&offset.topic, offset.partition))
         };

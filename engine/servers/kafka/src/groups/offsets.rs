@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_groups::{
-    AlterOffsets, ClientOffset, CommitOffset, CommittedOffset, DescribedOffset, FetchOffsets,
+    ClientOffset, CommitOffset, CommittedOffset, DescribedOffset, FetchOffsets, PartitionCommit,
     Request, Response,
 };
 use millrace_kafka::{
@@ -119,11 +119,11 @@ pub(super) fn offset_to_commit(
     topic: &str,
     partition: i32,
     committed: CommittedOffset,
-) -> Result<AlterOffsets, ErrorCode> {
+) -> Result<PartitionCommit, ErrorCode> {
     let partition = u32::try_from(partition).ok();
     let partition = partition.filter(|partition| partition_exists(shard, topic, *partition));
     let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    Ok(AlterOffsets {
+    Ok(PartitionCommit {
         topic: topic.to_owned(),
         partition,
         committed,

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_groups::{
-    AlterOffsets, Client as Identity, CommitOffset, CommittedOffset, ConsumerHeartbeat, Heartbeat,
-    JoinGroup, JoinedGroup, LeaveGroup, LeavingMember, OwnedPartitions, Request, Response,
+    Client as Identity, CommitOffset, CommittedOffset, ConsumerHeartbeat, Heartbeat, JoinGroup,
+    JoinedGroup, LeaveGroup, LeavingMember, OwnedPartitions, PartitionCommit, Request, Response,
     SyncGroup, Ticket, TopicsImage,
 };
 use millrace_model::{ErrorCode, Offset};
@@ -396,7 +396,7 @@ impl Client {
             member: self.id.clone(),
             instance: self.instance.clone(),
             retention_ms: None,
-            offsets: vec![AlterOffsets {
+            offsets: vec![PartitionCommit {
                 topic: topic.clone(),
                 partition: *partition,
                 committed: CommittedOffset {

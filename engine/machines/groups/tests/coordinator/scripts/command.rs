@@ -17,9 +17,9 @@
 
 use bytes::Bytes;
 use millrace_groups::{
-    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat,
-    FetchOffsets, GroupSettings, GroupType, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
-    OwnedPartitions, Request, SyncGroup, TopicImage, TopicsImage, TransactionalCommit,
+    Client, ClientOffset, CommitOffset, CommittedOffset, ConsumerHeartbeat, FetchOffsets,
+    GroupSettings, GroupType, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, OwnedPartitions,
+    PartitionCommit, Request, SyncGroup, TopicImage, TopicsImage, TransactionalCommit,
 };
 use millrace_model::{
     CoordinatorEpoch, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TransactionFlow,
@@ -196,7 +196,7 @@ fn commit(group: String, words: &[&str]) -> CommitOffset {
                 let (offset, epoch) = spec
                     .split_once('@')
                     .map_or((spec, None), |(o, e)| (o, Some(e)));
-                AlterOffsets {
+                PartitionCommit {
                     topic,
                     partition,
                     committed: CommittedOffset {

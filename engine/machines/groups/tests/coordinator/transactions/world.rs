@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use millrace_groups::{
-    AlterOffsets, Client, ClientOffset, CommitOffset, CommittedOffset, Coordinator,
-    DescribedOffset, Effect, Failure, FetchOffsets, GroupRecord, GroupSettings, Input, LogBatch,
-    Request, Response, Ticket, TopicImage, TopicsImage, TransactionalCommit, WriteId,
+    Client, ClientOffset, CommitOffset, CommittedOffset, Coordinator, DescribedOffset, Effect,
+    Failure, FetchOffsets, GroupRecord, GroupSettings, Input, LogBatch, PartitionCommit, Request,
+    Response, Ticket, TopicImage, TopicsImage, TransactionalCommit, WriteId,
 };
 use millrace_model::{
     CoordinatorEpoch, ErrorCode, ProducerEpoch, ProducerId, Timestamp, TopicId, TransactionFlow,
@@ -460,7 +460,7 @@ impl World {
             self.before = Some(commit.clone());
         }
         let result_of =
-            |offset: &AlterOffsets| match self.topics.by_name.contains_key(&offset.topic) {
+            |offset: &PartitionCommit| match self.topics.by_name.contains_key(&offset.topic) {
                 true => ErrorCode::None,
                 false => ErrorCode::UnknownTopicOrPartition,
             };
@@ -473,7 +473,7 @@ impl World {
         let group = self.random_group();
         let count = self.random.usize(1..4);
         let keys: Vec<Key> = (0..count).map(|_| self.random_key(group)).collect();
-        let offsets = keys.iter().map(|(_, topic, partition)| AlterOffsets {
+        let offsets = keys.iter().map(|(_, topic, partition)| PartitionCommit {
             topic: (*topic).to_owned(),
             partition: *partition,
             committed: committed(self.random.i64(0..4)),
