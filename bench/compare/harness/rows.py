@@ -18,8 +18,6 @@ class Row:
     unit: str
     # "at most" or "at least" this times Kafka's figure, "up to" this figure, or None where only the figures are of interest.
     goal: tuple | None = None
-    # The same figure of another broker, as published for a machine of this size, for orientation.
-    peer: str = ""
     # The figure of the other side where that is not the same figure of Kafka.
     against: str | None = None
     # The load of that figure, where it is another one of the same pair.
@@ -159,19 +157,19 @@ ROWS = [
     *(Row("throughput", load, "mb_s", "MB/s") for load in ("replicated", "native-4", "native-tail")),
     Row("ack p50", "native-single", "ack_p50_us", "us"),
     *(Row("broker CPU", load, "cpu_s_per_gb", "CPU-s/GB") for load in ("replicated", "native-4", "native-single", "native-tail")),
-    Row("produce, throughput", "read-back", "produce_mb_s", "MB/s", peer="747"),
-    Row("produce, broker CPU", "read-back", "produce_cpu_s_per_gb", "CPU-s/GB", peer="1.06"),
-    Row("read back, throughput", "read-back", "consume_mb_s", "MB/s", (LEAST, 1.3), peer="575"),
-    Row("read back, broker CPU", "read-back", "consume_cpu_s_per_gb", "CPU-s/GB", (MOST, 1 / 2), peer="0.84"),
+    Row("produce, throughput", "read-back", "produce_mb_s", "MB/s"),
+    Row("produce, broker CPU", "read-back", "produce_cpu_s_per_gb", "CPU-s/GB"),
+    Row("read back, throughput", "read-back", "consume_mb_s", "MB/s", (LEAST, 1.3)),
+    Row("read back, broker CPU", "read-back", "consume_cpu_s_per_gb", "CPU-s/GB", (MOST, 1 / 2)),
     Row("resident", "read-back", "resident_mib", "MiB"),
     Row("until it has it", "pressure", "beside_s", "s", against="alone_s"),
     Row("the broker, resident after and before", "pressure", "resident_mib", "MiB", against="held_mib"),
-    Row("one at a time, p50", "singles", "ack_p50_us", "us", peer="162"),
-    Row("one at a time, p99", "singles", "ack_p99_us", "us", peer="293"),
-    Row("one at a time, p99.9", "singles", "ack_p99_9_us", "us", peer="619"),
-    Row("end to end at 1,000 a second, p50", "singles", "e2e_p50_us", "us", peer="435"),
-    Row("end to end, p99", "singles", "e2e_p99_us", "us", peer="681"),
-    Row("end to end, p99.9", "singles", "e2e_p99_9_us", "us", peer="1,996"),
+    Row("one at a time, p50", "singles", "ack_p50_us", "us"),
+    Row("one at a time, p99", "singles", "ack_p99_us", "us"),
+    Row("one at a time, p99.9", "singles", "ack_p99_9_us", "us"),
+    Row("end to end at 1,000 a second, p50", "singles", "e2e_p50_us", "us"),
+    Row("end to end, p99", "singles", "e2e_p99_us", "us"),
+    Row("end to end, p99.9", "singles", "e2e_p99_9_us", "us"),
     *(
         Row(f"{title}; in Kafka's place threads that write", "singles", figure, "us", against=f"bare_{figure}")
         for title, figure in (
@@ -184,10 +182,10 @@ ROWS = [
     Row("taken by the host", "singles", "stolen_cores", "cores"),
     Row("one at a time, p50", "caching", "ack_p50_us", "us", against="bare_ack_p50_us"),
     Row("one at a time, p99", "caching", "ack_p99_us", "us", against="bare_ack_p99_us"),
-    Row("one at a time, p99.9", "caching", "ack_p99_9_us", "us", (MOST, 1.5), against="bare_ack_p99_9_us", peer="619"),
+    Row("one at a time, p99.9", "caching", "ack_p99_9_us", "us", (MOST, 1.5), against="bare_ack_p99_9_us"),
     Row("end to end at 1,000 a second, p50", "caching", "e2e_p50_us", "us", against="bare_e2e_p50_us"),
     Row("end to end, p99", "caching", "e2e_p99_us", "us", against="bare_e2e_p99_us"),
-    Row("end to end, p99.9", "caching", "e2e_p99_9_us", "us", (MOST, 1.5), against="bare_e2e_p99_9_us", peer="1,996"),
+    Row("end to end, p99.9", "caching", "e2e_p99_9_us", "us", (MOST, 1.5), against="bare_e2e_p99_9_us"),
     Row("taken by the host", "caching", "stolen_cores", "cores"),
     Row("throughput", "consume", "mb_s", "MB/s", (LEAST, 1)),
     Row("broker CPU", "consume", "cpu_s_per_gb", "CPU-s/GB"),
@@ -220,14 +218,14 @@ ROWS = [
     Row("until the commit behind it is, p50", "commits", "commit_p50_us", "us"),
     Row("the same, p99", "commits", "commit_p99_us", "us"),
     Row("commit to acknowledgement of a record, p50", "commits", "commit_to_ack", ""),
-    Row("produce, throughput", "rdkafka", "produce_mb_s", "MB/s", peer="350 to 960"),
-    Row("produce, broker CPU", "rdkafka", "produce_cpu_s_per_gb", "CPU-s/GB", peer="1.0 to 2.7"),
-    Row("consume, throughput", "rdkafka", "consume_mb_s", "MB/s", peer="2,100"),
-    Row("consume, broker CPU", "rdkafka", "consume_cpu_s_per_gb", "CPU-s/GB", peer="0.3"),
-    Row("one at a time, ack p50", "rdkafka", "ack_p50_us", "us", peer="148"),
-    Row("1,000 a second, end to end p50", "rdkafka", "e2e_p50_us", "us", peer="320"),
-    Row("1,000 a second, end to end p99", "rdkafka", "e2e_p99_us", "us", peer="570"),
-    Row("resident after all", "rdkafka", "resident_mib", "MiB", peer="34"),
+    Row("produce, throughput", "rdkafka", "produce_mb_s", "MB/s"),
+    Row("produce, broker CPU", "rdkafka", "produce_cpu_s_per_gb", "CPU-s/GB"),
+    Row("consume, throughput", "rdkafka", "consume_mb_s", "MB/s"),
+    Row("consume, broker CPU", "rdkafka", "consume_cpu_s_per_gb", "CPU-s/GB"),
+    Row("one at a time, ack p50", "rdkafka", "ack_p50_us", "us"),
+    Row("1,000 a second, end to end p50", "rdkafka", "e2e_p50_us", "us"),
+    Row("1,000 a second, end to end p99", "rdkafka", "e2e_p99_us", "us"),
+    Row("resident after all", "rdkafka", "resident_mib", "MiB"),
     Row("throughput", "backlog", "mb_s", "MB/s", (LEAST, 1)),
     Row("broker CPU", "backlog", "cpu_s_per_gb", "CPU-s/GB"),
     Row("device bytes per delivered byte", "backlog", "read_amplification", "", (UP_TO, 1.3)),

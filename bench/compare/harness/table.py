@@ -27,7 +27,7 @@ def columns(outcomes):
 
 def headings(outcomes):
     """The texts above the columns."""
-    return ["", "unit", *(COLUMNS[config] for config in columns(outcomes)), "ratio", "goal", "met", "peer"]
+    return ["", "unit", *(COLUMNS[config] for config in columns(outcomes)), "ratio", "goal", "met"]
 
 
 def number(value):
@@ -48,7 +48,7 @@ def cells(outcome, configs):
         met = "client's limit"
     ratio = "" if outcome.ratio is None else f"{outcome.ratio:.3g}"
     figures = [number(shown.get(config)) for config in configs]
-    return [row.title, row.unit, *figures, ratio, goal_text(row), met, row.peer]
+    return [row.title, row.unit, *figures, ratio, goal_text(row), met]
 
 
 def groups(outcomes):
