@@ -42,7 +42,9 @@ part_compiler() (
     export CARGO_TARGET_DIR=$PWD/target/checks
     step 'clippy' cargo clippy --locked --workspace --all-targets -- -D warnings
     step 'the features of shipped builds' shipped_features
-    if release; then step 'docs' docs; fi
+    release || return 0
+    step 'docs' docs
+    step 'guided fuzzer' cargo check --locked --manifest-path tools/guided-fuzz/Cargo.toml
 )
 
 lowest_priority() { renice -n 19 "$BASHPID" >/dev/null; }

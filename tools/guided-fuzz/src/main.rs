@@ -13,7 +13,7 @@ type Body = fn(&[u8]);
 
 /// The bodies of the pure crates. Only `millrace-fuzz` runs the log's bodies, because it adds the
 /// checksums that their inputs need.
-const BODIES: [(&str, Body); 14] = [
+const BODIES: [(&str, Body); 15] = [
     ("kafka::request", millrace_kafka::fuzz::request),
     ("kafka::response", millrace_kafka::fuzz::response),
     ("kafka::sampled", millrace_kafka::fuzz::sampled),
@@ -26,6 +26,7 @@ const BODIES: [(&str, Body); 14] = [
     ("wire::frames", millrace_wire::fuzz::frames),
     ("wire::acks", millrace_wire::fuzz::acks),
     ("wire::records", millrace_wire::fuzz::records),
+    ("wire::quorum", millrace_wire::fuzz::quorum),
     ("model::frame", millrace_model::fuzz::frame),
     ("model::write_header", millrace_model::fuzz::write_header),
     ("model::record_batch", millrace_model::fuzz::record_batch),
