@@ -609,3 +609,9 @@ fn a_repair_ends_while_a_producer_saturates_the_log() {
         });
     }
 }
+
+millrace_testkit::detected_faults! { millrace_storage::planted:
+    detects_undeletable_cached_records: CachedNotDeleted by cached_records_are_deleted_while_a_producer_saturates_the_log;
+    detects_ack_before_durability: AckBeforeDurable by nothing_is_acknowledged_before_it_is_durable;
+    detects_wrong_truncation: WrongTruncation by recycled_files_are_reused;
+}

@@ -585,3 +585,7 @@ fn append_blocks(log: &MemoryLog, base: u64) {
         append(log, base);
     }
 }
+
+millrace_testkit::detected_faults! { millrace_storage::planted:
+    detects_sequences_lost_on_followers: ForgottenSequences by a_follower_has_the_leaders_bytes_epochs_and_producers;
+}

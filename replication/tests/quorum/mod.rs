@@ -17,7 +17,7 @@ mod world;
 
 use millrace_model::{BrokerId, Timestamp};
 use millrace_replication::quorum::{
-    Body, Effect, Input, Message, Quorum, QuorumSettings, Recovered,
+    Body, Effect, Index, Input, Message, Quorum, QuorumSettings, Recovered, Term,
 };
 
 use world::{DriverFault, Plan, World};
@@ -126,6 +126,28 @@ fn a_restarted_majority_waits_and_then_skips_the_terms_that_it_may_have_forgotte
 }
 
 #[test]
+fn a_voter_supports_only_candidates_with_its_entries() {
+    for (last_term, granted) in [(Term(4), false), (Term(5), true)] {
+        let (mut node, mut effects) = (voter(5), Vec::new());
+        let last_index = Index(9);
+        let request = Message {
+            from: BrokerId(2),
+            to: BrokerId(1),
+            term: Term(6),
+            body: Body::PreVote {
+                last_index,
+                last_term,
+            },
+        };
+        node.handle(node.deadline(), Input::Message(request), &mut effects);
+        let expected = Body::PreVoteResponse { granted };
+        let is_expected =
+            |effect: &Effect| matches!(effect, Effect::Send(it) if it.body == expected);
+        assert!(effects.iter().any(is_expected), "{effects:?}");
+    }
+}
+
+#[test]
 fn one_node_is_a_quorum() {
     let report = World::run(1, Plan::nodes(1)).unwrap();
     assert!(report.commands > 0);
@@ -196,4 +218,8 @@ mod planted {
         let plan = Plan::nodes(3).with_membership_changes(2);
         planted_is_caught(Planted::HastyMembership, plan, 5_000);
     }
+}
+
+millrace_testkit::detected_faults! { millrace_replication::planted:
+    detects_vote_for_shorter_log: VoteForShorterLog by a_voter_supports_only_candidates_with_its_entries;
 }

@@ -49,6 +49,13 @@ impl Scripted for Machine {
             }
         }
         let leader = self.leader.as_ref().expect("the script starts with `lead`");
+        if words[0] == "tick" {
+            let deadline = leader.next_deadline();
+            assert!(
+                deadline.is_none_or(|at| at > self.now),
+                "a tick leaves no expired deadline"
+            );
+        }
         lines.push(format!(
             "hw={}{} isr={} {:?}",
             leader.high_watermark(),

@@ -113,3 +113,26 @@ fn cluster_reassignment() {
 fn cluster_placement() {
     run_script("cluster_placement.txt", cluster::Machine::default());
 }
+
+millrace_testkit::detected_faults! { millrace_replication::partition::planted:
+    detects_truncation_to_high_watermark: TruncateToHighWatermark by replica_roles;
+    detects_skipped_divergence_check: SkippedDivergence by leader_streams;
+    detects_skipped_fencing: SkippedFencing by leader_high_watermark;
+    detects_non_durable_follower_position: ReportAccepted by follower_pulls;
+    detects_isr_shrink_before_commit: ShrinkBeforeCommit by leader_in_sync_set;
+    detects_uncounted_joining_replica: JoinUncounted by leader_in_sync_set;
+    detects_replica_counted_before_fetch: CountUnfetched by leader_high_watermark;
+    detects_isr_join_below_epoch_start: JoinBelowEpochStart by leader_in_sync_set;
+    detects_decreasing_high_watermark: FallingHighWatermark by leader_high_watermark;
+    detects_end_offset_exposed_before_epoch_start: ExposedBeforeEpochStart by leader_high_watermark;
+    detects_high_watermark_advance_below_min_isr: TooFewMembers by leader_high_watermark;
+    detects_lost_isr_proposal: ForgottenProposal by leader_in_sync_set;
+    detects_wait_for_expired_pause: PauseWithoutEnd by leader_in_sync_set;
+}
+
+millrace_testkit::detected_faults! { millrace_replication::planted:
+    detects_unchecked_partition_epoch: BlindAlterPartition by cluster_alter_partition;
+    detects_fenced_replica_in_isr: FencedInSync by cluster_alter_partition;
+    detects_reused_leader_epoch: ReusedLeaderEpoch by cluster_elections;
+    detects_unrequested_unclean_election: UncleanElection by cluster_elections;
+}

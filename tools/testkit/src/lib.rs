@@ -11,6 +11,7 @@ pub mod certificates;
 pub mod client;
 pub mod delays;
 pub mod group_client;
+mod planted;
 pub mod poll;
 pub mod ports;
 pub mod process;

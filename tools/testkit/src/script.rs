@@ -3,8 +3,18 @@
 //! A line that starts with `> ` is a command, and the following lines are its expected trace.
 //! `UPDATE_SCRIPTS=1` rewrites the traces. Review the result before committing it.
 
+use std::cell::Cell;
 use std::fmt::Write as _;
 use std::path::Path;
+
+thread_local! {
+    static MAY_UPDATE: Cell<bool> = const { Cell::new(true) };
+}
+
+/// Makes the current test ignore `UPDATE_SCRIPTS`.
+pub fn forbid_updates() {
+    MAY_UPDATE.set(false);
+}
 
 /// A state machine that scripts drive.
 pub trait Scripted {
@@ -28,7 +38,7 @@ pub fn play(crate_dir: &str, name: &str, mut machine: impl Scripted) {
             }
         }
     }
-    if std::env::var_os("UPDATE_SCRIPTS").is_some() {
+    if MAY_UPDATE.get() && std::env::var_os("UPDATE_SCRIPTS").is_some() {
         std::fs::write(&path, &trace).unwrap();
     }
     let expected = std::fs::read_to_string(&path).unwrap();

@@ -75,6 +75,8 @@ mod queues;
 mod quorum;
 mod replicas;
 pub mod requests;
+#[cfg(test)]
+mod scenarios;
 mod scripted;
 mod sending;
 mod setting;

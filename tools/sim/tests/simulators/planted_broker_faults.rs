@@ -1,9 +1,9 @@
 //! Tests that the broker simulator detects planted faults in the code that connects replicas, logs
 //! and sessions.
 //!
-//! Each test starts at a seed that has exposed its fault and searches from there, because product
-//! changes alter the histories. Faults that appear in most histories are always tested. The
-//! others run for releases, and on request:
+//! Scripted histories always run. Searches of random histories run only for releases, because
+//! product changes alter those histories, and each of their faults also has a scripted test
+//! (`detected_faults!`). A search starts at a seed that has exposed its fault:
 //! `cargo test -p millrace-sim planted_broker_faults -- --ignored`.
 //!
 //! The broker simulator does not expose every fault. These are detected in their own crates:
@@ -12,6 +12,7 @@
 //! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/mod.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
+use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 use millrace_delays::planted as delays;
@@ -27,14 +28,12 @@ use millrace_transactions::planted as transactions;
 /// A planted fault must be detected within this many histories.
 const MAX_HISTORIES: u64 = 1000;
 
-/// Returns the first violation from this seed on, with the fault that `plant` sets.
-fn assert_detected(load: Load, first: u64, plant: impl Fn(), unplant: impl Fn()) {
+/// Asserts that one of the histories fails with the fault that `plant` sets, and passes without it.
+fn assert_detected(load: Load, mut seeds: Range<u64>, plant: impl Fn(), unplant: impl Fn()) {
     plant();
-    let mut seeds = first..first + MAX_HISTORIES;
     let failure = seeds.find_map(|seed| brokers::run_history(load, seed).err());
     unplant();
-    let failure =
-        failure.unwrap_or_else(|| panic!("it stays unnoticed in {MAX_HISTORIES} histories"));
+    let failure = failure.expect("the fault is detected");
     assert!(
         passes_without_faults(load, failure.seed),
         "seed {} fails without it as well",
@@ -59,112 +58,97 @@ fn passes_without_faults(load: Load, seed: u64) -> bool {
     has_passed
 }
 
-macro_rules! noticed {
-    ($load:ident: $($(#[$how:meta])* $test:ident: $place:ident $fault:ident from $first:literal;)*) => {$(
+macro_rules! scripted {
+    ($load:ident: $($test:ident: $place:ident $fault:ident in $script:literal;)*) => {$(
         #[test]
-        $(#[$how])*
         fn $test() {
-            assert_detected(Load::$load, $first, || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
+            assert_detected(Load::$load, $script..$script + 1, || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
+        }
+    )*};
+}
+
+macro_rules! searched {
+    ($load:ident: $($test:ident: $place:ident $fault:ident from $first:literal;)*) => {$(
+        #[test]
+        #[ignore = "searches random histories"]
+        fn $test() {
+            assert_detected(Load::$load, $first..$first + MAX_HISTORIES, || $place::plant(Some($place::Planted::$fault)), || $place::plant(None));
         }
     )*};
 }
 
 // Past defects in the code that connects replicas, logs and sessions.
-noticed! { Cluster:
+searched! { Cluster:
     detects_undeletable_cached_records: storage CachedNotDeleted from 0;
     detects_memory_shared_by_followers_and_producers: engine SharedMemory from 0;
-    #[ignore = "needs several histories"]
     detects_end_offset_reported_by_follower: engine FollowerReportsEndOffset from 4;
     detects_wait_for_expired_pause: replicas PauseWithoutEnd from 0;
     detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
-    #[ignore = "shows in one history of 8, after two simulated minutes"]
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 9;
-    #[ignore = "shows in one history of 30"]
     detects_counted_rolled_back_batch: engine TakenBackCounts from 16;
-    #[ignore = "shows in one history of 100"]
     detects_response_applied_to_later_leader_epoch: engine LateResponseApplied from 39;
 }
 
 // Past defects that stalled producers or changed records when one broker was faulty.
-noticed! { Stalls:
-    detects_isr_shrink_after_idle_period: replicas QuietCountsAsLag from 0;
-    detects_full_disk_in_isr: metadata DiskFaultIgnored from 1;
-    detects_hung_disk_in_isr: metadata DiskFaultIgnored from 2;
-    detects_slow_disk_in_isr: metadata DiskFaultIgnored from 3;
-    detects_disconnected_follower_in_isr: replicas DisconnectedStays from 5;
-    detects_isolated_broker_serving_clients: engine OutdatedBrokerServes from 6;
-    detects_replica_missing_tombstones: replicas MissedTombstones from 7;
-    detects_transactions_stalled_by_failed_link: engine NoRelay from 8;
+scripted! { Stalls:
+    detects_isr_shrink_after_idle_period: replicas QuietCountsAsLag in 0;
+    detects_full_disk_in_isr: metadata DiskFaultIgnored in 1;
+    detects_hung_disk_in_isr: metadata DiskFaultIgnored in 2;
+    detects_slow_disk_in_isr: metadata DiskFaultIgnored in 3;
+    detects_disconnected_follower_in_isr: replicas DisconnectedStays in 5;
+    detects_isolated_broker_serving_clients: engine OutdatedBrokerServes in 6;
+    detects_replica_missing_tombstones: replicas MissedTombstones in 7;
+    detects_transactions_stalled_by_failed_link: engine NoRelay in 8;
 }
 
-noticed! { Queues:
-    detects_isr_join_without_companion_logs: engine JoinWithOneLog from 0;
-    detects_duplicate_dead_letters_after_lost_response: engine LastLettersIgnored from 62;
+scripted! { Queues:
+    detects_isr_join_without_companion_logs: engine JoinWithOneLog in 0;
+    detects_duplicate_dead_letters_after_lost_response: engine LastLettersIgnored in 62;
+    detects_share_groups_stalled_by_failed_link: engine NoRelay in 63;
+}
+
+searched! { Queues:
     detects_delay_measured_from_create_time: delays DelayFromCreateTime from 0;
-    #[ignore = "needs several histories"]
     detects_joining_follower_counted_in_one_log: engine JoinCountedInOneLog from 4;
-    #[ignore = "needs several histories"]
     detects_share_ack_confirmed_before_commit: queues ConfirmBeforeCommit from 2;
-    #[ignore = "only one history in 64 keeps a link cut"]
-    detects_share_groups_stalled_by_failed_link: engine NoRelay from 63;
 }
 
-noticed! { Transactions:
+searched! { Transactions:
     detects_last_stable_offset_past_uncommitted_marker: storage HastyStableOffset from 0;
     detects_incomplete_aborted_transaction_list: storage ShortAbortedList from 0;
     detects_open_transaction_lost_on_restart: storage ForgottenTransaction from 0;
     detects_missing_marker_for_late_partition: transactions LaterPartitionForgotten from 0;
     detects_end_txn_from_another_producer: transactions EpochNotCompared from 5;
     detects_applied_offsets_of_aborted_transaction: groups AbortedOffsetsCount from 0;
-    #[ignore = "needs several histories"]
     detects_marker_overriding_offset_commit: groups MarkerOverridesCommit from 0;
     detects_offsets_lost_on_coordinator_move: groups OffsetsNotReplayed from 0;
-    #[ignore = "takes minutes"]
     detects_missing_retry_of_rejected_marker: transactions RefusedMarkerIsDone from 0;
-    #[ignore = "takes minutes"]
     detects_markers_lost_on_coordinator_move: transactions EndNotResumed from 0;
-    #[ignore = "takes minutes"]
     detects_timeout_without_fencing: transactions TimeoutDoesNotFence from 0;
-    #[ignore = "takes minutes"]
     detects_marker_ack_before_commit: engine HastyMarker from 86;
-    #[ignore = "needs several histories"]
     detects_checkpoint_without_pending_offsets: groups PendingNotInSnapshot from 18;
-    #[ignore = "takes minutes"]
     detects_markers_sent_before_prepare_record: transactions MarkerBeforeWritten from 0;
 }
 
 // Faults in the state machines.
-noticed! { Cluster:
+searched! { Cluster:
     detects_ack_before_high_watermark: engine AckOfLeaderAlone from 0;
     detects_non_durable_follower_position: replicas ReportAccepted from 0;
-    #[ignore = "needs several histories"]
     detects_isr_shrink_before_commit: replicas ShrinkBeforeCommit from 3;
-    #[ignore = "needs several histories"]
     detects_uncounted_joining_replica: replicas JoinUncounted from 6;
-    #[ignore = "needs several histories"]
     detects_end_offset_exposed_before_epoch_start: replicas ExposedBeforeEpochStart from 0;
-    #[ignore = "needs several histories"]
     detects_high_watermark_advance_below_min_isr: replicas TooFewMembers from 7;
     detects_reused_leader_epoch: metadata ReusedLeaderEpoch from 0;
-    #[ignore = "needs several histories"]
     detects_unrequested_unclean_election: metadata UncleanElection from 14;
     detects_ack_before_durability: storage AckBeforeDurable from 0;
     detects_sequences_lost_on_followers: storage ForgottenSequences from 0;
     detects_missing_offset_replay: groups OffsetsNotReplayed from 0;
-    #[ignore = "needs several histories"]
     detects_group_response_before_write: groups ResponseBeforeWrite from 1;
-    #[ignore = "shows in one history of 10"]
     detects_truncation_to_high_watermark: replicas TruncateToHighWatermark from 13;
-    #[ignore = "shows in one history of 6, after two simulated minutes"]
     detects_skipped_fencing: replicas SkippedFencing from 8;
-    #[ignore = "shows in one history of 6"]
     detects_replica_counted_before_fetch: replicas CountUnfetched from 4;
-    #[ignore = "shows in one history of 20"]
     detects_isr_join_below_epoch_start: replicas JoinBelowEpochStart from 3;
-    #[ignore = "shows in one history of 8, after two simulated minutes"]
     detects_vote_for_shorter_log: metadata VoteForShorterLog from 1;
-    #[ignore = "shows in one history of 4, after two simulated minutes"]
     detects_departed_broker_as_voter: metadata LeaverVotes from 1;
-    #[ignore = "shows in one history of 8"]
     detects_wrong_truncation: storage WrongTruncation from 6;
 }

@@ -92,3 +92,7 @@ fn a_large_backlog_bounds_memory_and_replay_and_a_far_record_pins_no_space() {
     world.now += YEAR;
     assert_eq!(world.settle(), Ok(0));
 }
+
+millrace_testkit::detected_faults! { millrace_delays::planted:
+    detects_delay_measured_from_create_time: DelayFromCreateTime by a_burst_is_delivered_once_with_or_without_truncation;
+}

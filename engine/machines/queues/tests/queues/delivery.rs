@@ -212,3 +212,20 @@ fn a_deleted_acquired_record_is_dead_lettered_or_expired() {
         (1, 1, 4)
     );
 }
+
+#[test]
+fn a_change_is_confirmed_only_when_its_write_is_committed() {
+    let mut state = ShareState::default();
+    state
+        .reset("g", StateEpoch(1), Some(Offset(0)), Offset(0))
+        .unwrap();
+    let barrier = state.barrier();
+    assert!(state.take_write(Offset(0)).is_some());
+    assert!(!state.is_committed(barrier));
+    state.write_committed();
+    assert!(state.is_committed(barrier));
+}
+
+millrace_testkit::detected_faults! { millrace_queues::planted:
+    detects_share_ack_confirmed_before_commit: ConfirmBeforeCommit by a_change_is_confirmed_only_when_its_write_is_committed;
+}

@@ -91,7 +91,7 @@ pub struct ReplicaContext {
     schedule_maintenance: Box<dyn Fn(LogId, Timestamp)>,
     pub(crate) withdraw: Box<dyn Fn(LogId)>,
     name_of: Box<dyn Fn(LogId) -> Rc<str>>,
-    proposals: Rc<Proposals>,
+    pub(super) proposals: Rc<Proposals>,
     resignations: Rc<Resignations>,
     /// The highest session number used by any removed replica.
     sessions: Cell<u64>,

@@ -102,6 +102,11 @@ impl Proposals {
         spawn(Class::Foreground, named(Work::Foreground, running)).detach();
     }
 
+    #[cfg(test)]
+    pub(super) fn queued(&self) -> usize {
+        self.queue.borrow().len()
+    }
+
     async fn run(&self) {
         loop {
             let batch: Vec<_> = {

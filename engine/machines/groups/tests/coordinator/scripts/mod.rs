@@ -62,3 +62,11 @@ scripts! {
     transactions_durability
     transactions_expiry
 }
+
+millrace_testkit::detected_faults! { millrace_groups::planted:
+    detects_missing_offset_replay: OffsetsNotReplayed by durability;
+    detects_group_response_before_write: ResponseBeforeWrite by durability;
+    detects_checkpoint_without_pending_offsets: PendingNotInSnapshot by transactions;
+    detects_marker_overriding_offset_commit: MarkerOverridesCommit by transactions;
+    detects_applied_offsets_of_aborted_transaction: AbortedOffsetsCount by transactions;
+}

@@ -117,3 +117,33 @@ fn batches_rolled_back_by_a_full_disk_are_retried_before_later_ones() {
         }
     });
 }
+
+#[test]
+fn a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once() {
+    run(|| async {
+        let world = World::new(1, 1).await;
+        let broker = world.broker(1);
+        let outcomes = Rc::<Outcomes>::default();
+        produce(&broker, (&Rc::default(), &mut 0), Acks::All).await;
+        let (log, mut full) = (broker.partition.log(), Some(world.fill_disk(1)));
+        broker.produce((&outcomes, 0), Acks::All, "lost").unwrap();
+        // This task writes, so that no other task runs between the rollback and the next append.
+        let mut writing = std::pin::pin!(log.write_pending());
+        std::future::poll_fn(|cx| {
+            let progress = writing.as_mut().poll(cx);
+            if log.is_latched() && full.take().is_some() {
+                while broker.produce((&outcomes, 1), Acks::All, "kept").is_err() {
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+            }
+            progress
+        })
+        .await;
+        until("both appends complete", || outcomes.len() == 2).await;
+        assert_eq!(outcomes.of(0), Some(ErrorCode::KafkaStorageError));
+    });
+}
+
+millrace_testkit::detected_faults! { crate::planted:
+    detects_counted_rolled_back_batch: TakenBackCounts by a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once;
+}

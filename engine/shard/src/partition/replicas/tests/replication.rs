@@ -414,3 +414,39 @@ fn a_batch_that_maintenance_writes_is_acknowledged_before_maintenance_ends() {
         assert_eq!(outcomes.of(1), Some(ErrorCode::None));
     });
 }
+
+#[test]
+fn a_rejection_from_an_earlier_leader_epoch_leaves_a_proposal_pending() {
+    run(|| async {
+        let world = World::new(2, 1).await;
+        let leader = world.broker(1);
+        world.lose(2);
+        let (controller, proposals) = flume::unbounded();
+        world.fake_controller.replace(Some(controller));
+        world.reconnect(2);
+        until("the follower is proposed", || proposals.len() == 1).await;
+        world.lose(1);
+        world.reconnect(1);
+        until("it is proposed in the new epoch", || {
+            leader.context.proposals.queued() == 1
+        })
+        .await;
+        world.lose(2);
+        let outcomes = Rc::<Outcomes>::default();
+        leader.produce((&outcomes, 0), Acks::All, "one").unwrap();
+        leader.produce((&outcomes, 1), Acks::Leader, "two").unwrap();
+        until("the leader has both batches", || outcomes.of(1).is_some()).await;
+        proposals
+            .recv()
+            .unwrap()
+            .send(ErrorCode::IneligibleReplica)
+            .unwrap();
+        until("the second proposal is sent", || proposals.len() == 1).await;
+        assert_eq!(leader.partition.high_watermark(), Offset::ZERO);
+    });
+}
+
+millrace_testkit::detected_faults! { crate::planted:
+    detects_unnotified_waiters_of_deleted_topic: UnnotifiedWaiters by replication_waiters_of_a_removed_partition_are_notified;
+    detects_response_applied_to_later_leader_epoch: LateResponseApplied by a_rejection_from_an_earlier_leader_epoch_leaves_a_proposal_pending;
+}

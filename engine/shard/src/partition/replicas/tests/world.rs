@@ -133,6 +133,8 @@ pub(super) struct World {
     streams: RefCell<Vec<StreamLink>>,
     /// The number of further proposals to the controller that will be dropped.
     pub(super) proposals_to_drop: Cell<u32>,
+    /// If set, receives a sender for each proposal, which waits until it is rejected through it.
+    pub(super) fake_controller: RefCell<Option<flume::Sender<flume::Sender<ErrorCode>>>>,
     /// The number of times that a leader sampled the producer load.
     pub(super) load_samples: Cell<u32>,
     /// The feature level that the replicas see.
@@ -147,6 +149,15 @@ pub(super) fn run<F: Future<Output = ()> + 'static>(body: impl FnOnce() -> F + S
         name: "shard".to_owned(),
         core: None,
         kind: Kind::Uring,
+    };
+    #[cfg(debug_assertions)]
+    let body = {
+        use crate::planted::{Planted, is_planted, plant};
+        let fault = Planted::ALL.iter().copied().find(|it| is_planted(*it));
+        move || {
+            plant(fault);
+            body()
+        }
     };
     let running = millrace_runtime::start(&options, body).unwrap();
     running.join().unwrap();
@@ -163,6 +174,7 @@ impl World {
             partitioned: RefCell::default(),
             streams: RefCell::default(),
             proposals_to_drop: Cell::default(),
+            fake_controller: RefCell::default(),
             load_samples: Cell::default(),
             level: Rc::new(Cell::new(FEATURE_LEVELS.most)),
             fake_leader: RefCell::default(),
@@ -267,7 +279,7 @@ impl World {
                             "the test is over",
                         ));
                     };
-                    let response = world.propose(id, &command);
+                    let response = world.send_proposal(id, &command).await;
                     response.map_err(|code| Rejection::new(code, "refused"))
                 })
             }),
@@ -323,6 +335,23 @@ impl World {
         applied
             .map(|applied| applied.response)
             .map_err(|rejection| rejection.code)
+    }
+
+    async fn send_proposal(
+        &self,
+        from: BrokerId,
+        command: &Command,
+    ) -> Result<CommandResult, ErrorCode> {
+        let controller = self.fake_controller.borrow().clone();
+        if let Some(controller) = controller {
+            let (sender, rejection) = flume::bounded(1);
+            let _ = controller.send(sender);
+            return Err(rejection
+                .recv_async()
+                .await
+                .unwrap_or(ErrorCode::RequestTimedOut));
+        }
+        self.propose(from, command)
     }
 
     fn propose(&self, from: BrokerId, command: &Command) -> Result<CommandResult, ErrorCode> {
