@@ -487,7 +487,7 @@ impl<D: Disk> Log<D> {
         self.shared.state.borrow().latch.is_some()
     }
 
-    /// Returns the log's problem for operators: why it [takes no appends](Log::latched), or damage
+    /// Returns the log's problem for operators: why it [takes no appends](Log::latch_reason), or damage
     /// found since it was opened. A full disk is reported until a write succeeds again.
     #[must_use]
     pub fn problem(&self) -> Option<LogProblem> {
