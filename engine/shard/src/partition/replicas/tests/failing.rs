@@ -132,9 +132,11 @@ fn a_rolled_back_batch_fails_even_if_its_offsets_are_reused_at_once() {
         std::future::poll_fn(|cx| {
             let progress = writing.as_mut().poll(cx);
             if log.is_latched() && full.take().is_some() {
-                while broker.produce((&outcomes, 1), Acks::All, "kept").is_err() {
+                let is_accepted = (0..1_000).any(|_| {
                     std::thread::sleep(Duration::from_millis(5));
-                }
+                    broker.produce((&outcomes, 1), Acks::All, "kept").is_ok()
+                });
+                assert!(is_accepted, "the log accepts appends again");
             }
             progress
         })
