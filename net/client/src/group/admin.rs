@@ -25,6 +25,8 @@ impl Client {
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
         let mut groups = self.list_on_all(groups_of).await?;
         groups.sort_unstable_by(|a: &ListedGroup, b| a.group.cmp(&b.group));
+        // A group whose coordinator moved during the listing may appear twice.
+        groups.dedup_by(|a, b| a.group == b.group);
         Ok(groups)
     }
 

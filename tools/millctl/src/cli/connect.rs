@@ -312,8 +312,9 @@ pub(super) async fn retry_while_unreachable<T>(
     let started_at = Instant::now();
     loop {
         let is_cluster = async || {
+            let remaining = client.retry_timeout().saturating_sub(started_at.elapsed());
             let metadata = client
-                .with_retry_timeout(Duration::ZERO)
+                .with_retry_timeout(remaining)
                 .metadata(Some(&[]))
                 .await;
             metadata.is_ok_and(|it| it.brokers.len() > 1)
