@@ -84,9 +84,9 @@ searched! { Cluster:
     detects_end_offset_reported_by_follower: engine FollowerReportsEndOffset from 4;
     detects_wait_for_expired_pause: replicas PauseWithoutEnd from 0;
     detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
-    detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 9;
+    detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
     detects_counted_rolled_back_batch: engine TakenBackCounts from 16;
-    detects_response_applied_to_later_leader_epoch: engine LateResponseApplied from 39;
+    detects_response_applied_to_later_leader_epoch: engine LateResponseApplied from 146;
 }
 
 // Past defects that stalled producers or changed records when one broker was faulty.
@@ -109,8 +109,8 @@ scripted! { Queues:
 
 searched! { Queues:
     detects_delay_measured_from_create_time: delays DelayFromCreateTime from 0;
-    detects_joining_follower_counted_in_one_log: engine JoinCountedInOneLog from 4;
-    detects_share_ack_confirmed_before_commit: queues ConfirmBeforeCommit from 2;
+    detects_joining_follower_counted_in_one_log: engine JoinCountedInOneLog from 69;
+    detects_share_ack_confirmed_before_commit: queues ConfirmBeforeCommit from 16;
 }
 
 searched! { Transactions:
@@ -120,14 +120,14 @@ searched! { Transactions:
     detects_missing_marker_for_late_partition: transactions LaterPartitionForgotten from 0;
     detects_end_txn_from_another_producer: transactions EpochNotCompared from 5;
     detects_applied_offsets_of_aborted_transaction: groups AbortedOffsetsCount from 0;
-    detects_marker_overriding_offset_commit: groups MarkerOverridesCommit from 0;
+    detects_marker_overriding_offset_commit: groups MarkerOverridesCommit from 1;
     detects_offsets_lost_on_coordinator_move: groups OffsetsNotReplayed from 0;
     detects_missing_retry_of_rejected_marker: transactions RefusedMarkerIsDone from 0;
     detects_markers_lost_on_coordinator_move: transactions EndNotResumed from 0;
     detects_timeout_without_fencing: transactions TimeoutDoesNotFence from 0;
-    detects_marker_ack_before_commit: engine HastyMarker from 86;
-    detects_checkpoint_without_pending_offsets: groups PendingNotInSnapshot from 18;
-    detects_markers_sent_before_prepare_record: transactions MarkerBeforeWritten from 0;
+    detects_marker_ack_before_commit: engine HastyMarker from 96;
+    detects_checkpoint_without_pending_offsets: groups PendingNotInSnapshot from 37;
+    detects_markers_sent_before_prepare_record: transactions MarkerBeforeWritten from 64;
 }
 
 // Faults in the state machines.
@@ -135,20 +135,20 @@ searched! { Cluster:
     detects_ack_before_high_watermark: engine AckOfLeaderAlone from 0;
     detects_non_durable_follower_position: replicas ReportAccepted from 0;
     detects_isr_shrink_before_commit: replicas ShrinkBeforeCommit from 3;
-    detects_uncounted_joining_replica: replicas JoinUncounted from 6;
+    detects_uncounted_joining_replica: replicas JoinUncounted from 9;
     detects_end_offset_exposed_before_epoch_start: replicas ExposedBeforeEpochStart from 0;
     detects_high_watermark_advance_below_min_isr: replicas TooFewMembers from 7;
     detects_reused_leader_epoch: metadata ReusedLeaderEpoch from 0;
-    detects_unrequested_unclean_election: metadata UncleanElection from 14;
+    detects_unrequested_unclean_election: metadata UncleanElection from 15;
     detects_ack_before_durability: storage AckBeforeDurable from 0;
     detects_sequences_lost_on_followers: storage ForgottenSequences from 0;
     detects_missing_offset_replay: groups OffsetsNotReplayed from 0;
     detects_group_response_before_write: groups ResponseBeforeWrite from 1;
-    detects_truncation_to_high_watermark: replicas TruncateToHighWatermark from 13;
+    detects_truncation_to_high_watermark: replicas TruncateToHighWatermark from 26;
     detects_skipped_fencing: replicas SkippedFencing from 8;
     detects_replica_counted_before_fetch: replicas CountUnfetched from 4;
-    detects_isr_join_below_epoch_start: replicas JoinBelowEpochStart from 3;
+    detects_isr_join_below_epoch_start: replicas JoinBelowEpochStart from 8;
     detects_vote_for_shorter_log: metadata VoteForShorterLog from 1;
-    detects_departed_broker_as_voter: metadata LeaverVotes from 1;
-    detects_wrong_truncation: storage WrongTruncation from 6;
+    detects_departed_broker_as_voter: metadata LeaverVotes from 4;
+    detects_wrong_truncation: storage WrongTruncation from 19;
 }
