@@ -549,6 +549,8 @@ mod tests {
             let broker = meter.read().expect("/proc is readable").broker;
             broker.expect("the processes are known").peak_resident_bytes
         };
-        assert!(read(vec![this, this]) >= 2 * read(vec![this]) - (1 << 20));
+        // Concurrent tests raise the peak, so the smaller value is read first.
+        let single = read(vec![this]);
+        assert!(read(vec![this, this]) >= 2 * single - (1 << 20));
     }
 }
