@@ -28,6 +28,7 @@ use millrace_config::config::{Config, Effective, Resources};
 use millrace_config::signals::Signals;
 use millrace_config::{command_line, tune};
 use millrace_http_server::otlp;
+use millrace_model::sort;
 use millrace_replication::cluster::ScramMechanism;
 use millrace_security::Secret;
 use millrace_security::credentials::salted_password;
@@ -158,7 +159,7 @@ fn check_host(effective: &mut Effective, resources: &Resources) -> Vec<Finding> 
     let shortfall = effective.fit(resources).err();
     let mut findings = checks::evaluate(&HostInfo::gather(&effective.config), &effective.config);
     findings.extend(shortfall.as_ref().map(checks::evaluate_memory));
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    sort::by_key(&mut findings, |finding| std::cmp::Reverse(finding.severity));
     findings
 }
 

@@ -1,19 +1,36 @@
 //! Combinators that run futures concurrently within one task.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-/// Polls futures in order until all have completed. The first poll polls every future.
-pub struct JoinAll<'a> {
-    futures: Vec<Option<Pin<Box<dyn Future<Output = ()> + 'a>>>>,
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+enum Slot<'a, T> {
+    Running(Boxed<'a, T>),
+    Done(T),
 }
+
+fn poll_all<T>(slots: &mut [Slot<'_, T>], cx: &mut Context<'_>) -> Poll<()> {
+    let mut progress = Poll::Ready(());
+    for slot in slots {
+        if let Slot::Running(future) = slot {
+            match future.as_mut().poll(cx) {
+                Poll::Ready(output) => *slot = Slot::Done(output),
+                Poll::Pending => progress = Poll::Pending,
+            }
+        }
+    }
+    progress
+}
+
+/// Polls futures in order until all have completed. The first poll polls every future.
+pub struct JoinAll<'a>(Vec<Slot<'a, ()>>);
 
 impl<'a> JoinAll<'a> {
     pub fn new<F: Future<Output = ()> + 'a>(futures: impl IntoIterator<Item = F>) -> Self {
-        let boxed = |future| Some(Box::pin(future) as Pin<Box<dyn Future<Output = ()> + 'a>>);
-        let futures = futures.into_iter().map(boxed).collect();
-        Self { futures }
+        let running = |future| Slot::Running(Box::pin(future));
+        Self(futures.into_iter().map(running).collect())
     }
 }
 
@@ -21,19 +38,7 @@ impl Future for JoinAll<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut pending = false;
-        for slot in &mut self.futures {
-            if let Some(future) = slot {
-                match future.as_mut().poll(cx) {
-                    Poll::Ready(()) => *slot = None,
-                    Poll::Pending => pending = true,
-                }
-            }
-        }
-        match pending {
-            true => Poll::Pending,
-            false => Poll::Ready(()),
-        }
+        poll_all(&mut self.0, cx)
     }
 }
 
@@ -50,17 +55,26 @@ pub async fn all<T, F: Future<Output = T>>(
     futures: impl IntoIterator<Item = F>,
     at_a_time: usize,
 ) -> Vec<T> {
+    let boxed = |future| Box::pin(future) as Boxed<'_, T>;
+    all_boxed(&mut futures.into_iter().fuse().map(boxed), at_a_time.max(1)).await
+}
+
+/// Is compiled for each result type rather than for each call site.
+async fn all_boxed<T>(futures: &mut dyn Iterator<Item = Boxed<'_, T>>, at_a_time: usize) -> Vec<T> {
     let mut outputs = Vec::new();
-    let mut futures = futures.into_iter().peekable();
-    while futures.peek().is_some() {
-        let batch: Vec<F> = futures.by_ref().take(at_a_time).collect();
-        let mut results: Vec<Option<T>> = batch.iter().map(|_| None).collect();
-        let pairs = batch.into_iter().zip(&mut results);
-        JoinAll::new(pairs.map(|(future, result)| async move { *result = Some(future.await) }))
-            .await;
-        outputs.extend(results.into_iter().flatten());
+    loop {
+        let mut batch: Vec<_> = futures.take(at_a_time).map(Slot::Running).collect();
+        if batch.is_empty() {
+            return outputs;
+        }
+        poll_fn(|cx| poll_all(&mut batch, cx)).await;
+        outputs.reserve(batch.len());
+        for slot in batch {
+            if let Slot::Done(output) = slot {
+                outputs.push(output);
+            }
+        }
     }
-    outputs
 }
 
 #[cfg(test)]

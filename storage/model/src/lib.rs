@@ -20,6 +20,7 @@ mod planted;
 mod secret;
 mod settings;
 mod shared_map;
+pub mod sort;
 pub mod spelling;
 pub mod text;
 mod tier_state;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_model::LogId;
+use millrace_model::{LogId, sort};
 
 use crate::lookup::load_intact_page;
 use crate::planted::{Planted, is_planted};
@@ -51,7 +51,7 @@ pub(crate) async fn delete_trash(
     trash: &[Trash],
 ) -> Result<usize, TierError> {
     let mut objects = with_descendants(bucket, log, trash).await?;
-    objects.sort_by_key(|id| id.level);
+    sort::by_key(&mut objects, |id| id.level);
     for level in objects.chunk_by(|a, b| a.level == b.level) {
         delete(bucket, log, level).await?;
     }

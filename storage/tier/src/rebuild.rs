@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 
-use millrace_model::{LeaderEpoch, LeaderEpochs, LogId, Offset, TierState, Timestamp};
+use millrace_model::{LeaderEpoch, LeaderEpochs, LogId, Offset, TierState, Timestamp, sort};
 
 use crate::garbage::{stored_objects, with_descendants};
 use crate::inspect::{describe, load_with_retries};
@@ -279,7 +279,7 @@ impl Inventory {
         let unlisted = self.unlisted.values().map(|(entry, _)| entry);
         let candidates = self.listed.iter().chain(unlisted);
         let mut candidates = Vec::from_iter(candidates.filter(|it| it.end > start));
-        candidates.sort_by_key(|it| Reverse(it.base()));
+        sort::by_key(&mut candidates, |it| Reverse(it.base()));
         let end = candidates.iter().map(|it| it.end).fold(start, Offset::max);
         // The object with the lowest rank at each offset.
         let mut best = BTreeMap::<Offset, (Rank, Entry)>::new();

@@ -22,7 +22,7 @@ use crate::home_bytes::share;
 use crate::journal::Scenario;
 use crate::lent::Lender;
 use crate::mailbox::{Mailbox, Outbox};
-use crate::mesh::{Mesh, Message, Reply, mesh};
+use crate::mesh::{Mesh, Message, Reply, mesh, reply};
 use crate::metrics::ShardMetrics;
 use crate::pool::{Pool, blocking};
 use crate::sync::TIMEOUTS;
@@ -268,6 +268,13 @@ fn mesh_to_one() -> (Mesh, Receiver<Message>) {
     mesh(1)[0].attach(ShardMetrics)
 }
 
+async fn round_trip<T>(mesh: &Mesh, message: impl FnOnce(Reply<T>) -> Message) -> Option<T> {
+    let (reply, response) = reply();
+    mesh.round_trip(ShardId(0), message(reply), response)
+        .await
+        .ok()
+}
+
 fn echo(number: u8) -> impl FnOnce(Reply<u8>) -> Message {
     move |reply| Message::Work(Box::new(move |_| reply.send(number)))
 }
@@ -286,8 +293,8 @@ fn mesh_responds_after_a_cancelled_request() {
         });
     });
     run(async {
-        cancel(mesh.round_trip(ShardId(0), echo(1))).await;
-        assert_eq!(mesh.round_trip(ShardId(0), echo(2)).await.unwrap(), 2);
+        cancel(round_trip(&mesh, echo(1))).await;
+        assert_eq!(round_trip(&mesh, echo(2)).await.unwrap(), 2);
     });
 }
 
@@ -295,7 +302,7 @@ fn mesh_responds_after_a_cancelled_request() {
 fn mesh_reports_a_shard_that_ends() {
     let (mesh, inbox) = mesh_to_one();
     spawn(move || run(async move { drop(across(inbox.recv_async()).await) }));
-    assert!(run(mesh.round_trip(ShardId(0), Message::Ping)).is_err());
+    assert!(run(round_trip(&mesh, Message::Ping)).is_none());
 }
 
 /// One shard sends two rounds and another one round. The receiver also empties the mailbox outside

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_controller::random_topic_id;
-use millrace_model::{ErrorCode, TIERING_ACTIVATED, TopicId};
+use millrace_model::{ErrorCode, TIERING_ACTIVATED, TopicId, sort};
 use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use millrace_shard::shard::tiering::descriptor::{Revision, TopicRecord, TopicState};
@@ -107,7 +107,7 @@ impl RestorePlan {
             let message = format!("the store has no topic `{}`", name.escape_debug());
             return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        plan.topics.sort_by(|a, b| a.topic.name.cmp(&b.topic.name));
+        sort::by(&mut plan.topics, |a, b| a.topic.name.cmp(&b.topic.name));
         for topic in &mut plan.topics {
             plan.warnings.extend(topic.adapt(shard));
         }
@@ -214,7 +214,9 @@ fn newest_first(
     for (id, topic) in &snapshot.topics {
         definitions.push((snapshot.revision, parse_id(id)?, topic.clone()));
     }
-    definitions.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
+    sort::by_key(&mut definitions, |(revision, ..)| {
+        std::cmp::Reverse(*revision)
+    });
     let later = stored
         .damaged
         .iter()

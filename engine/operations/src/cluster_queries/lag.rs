@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use millrace_latency::history::{Lag, LagSamples, STEP_MS, STEPS};
 use millrace_macros::boxed;
-use millrace_model::{BrokerId, LogId, Offset, ShardId};
+use millrace_model::{BrokerId, LogId, Offset, ShardId, sort};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_runtime::collections::HashMap;
@@ -149,7 +149,7 @@ impl ClusterQueries {
                 lag.partial |= is_truncated;
                 lags.push((group, lag));
             }
-            lags.sort_by_key(|(_, lag)| Reverse(lag.records));
+            sort::by_key(&mut lags, |(_, lag)| Reverse(lag.records));
             lags.truncate(MAX_GROUPS);
             lags.shrink_to_fit();
             lags

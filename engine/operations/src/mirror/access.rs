@@ -12,7 +12,7 @@ use millrace_kafka::{
     DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
 };
 use millrace_latency::display::visible;
-use millrace_model::{ErrorCode, MirrorStage};
+use millrace_model::{ErrorCode, MirrorStage, sort};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{
     Acl, AclFilter, Command, Operation, Permission, QuotaChange, QuotaEntity, ResourceType,
@@ -319,9 +319,8 @@ impl AccessPlan {
         }
         self.add.extend(desired);
         // Denials are added first and removed last, because a change can take several commands.
-        self.add.sort_by_key(|it| it.permission != Permission::Deny);
-        self.remove
-            .sort_by_key(|it| it.permission == Permission::Deny);
+        sort::by_key(&mut self.add, |it| it.permission != Permission::Deny);
+        sort::by_key(&mut self.remove, |it| it.permission == Permission::Deny);
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use millrace_kafka::{
 };
 use millrace_latency::display::visible;
 use millrace_mirror::SourcePartition;
-use millrace_model::{ErrorCode, Offset, TopicId};
+use millrace_model::{ErrorCode, Offset, TopicId, sort};
 use millrace_replication::Rejection;
 use millrace_runtime::blocking;
 use millrace_shard::shard::Shard;
@@ -107,7 +107,7 @@ impl SourceClient {
         let brokers =
             brokers.filter_map(|it| Some((it.node_id, (it.host, it.port.try_into().ok()?))));
         let topics = response.topics.into_iter().filter_map(|mut topic| {
-            topic.partitions.sort_by_key(|it| it.partition_index);
+            sort::by_key(&mut topic.partitions, |it| it.partition_index);
             Some((topic.name.take()?, topic))
         });
         let metadata = SourceMetadata {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use millrace_latency::{ClientEntry, ClientsDocument, VERSION};
 use millrace_macros::boxed;
+use millrace_model::sort;
 use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 
@@ -18,7 +19,7 @@ pub(super) async fn respond(shard: &Rc<Shard>, query: &Query<'_>) -> Result<Page
     let as_json = query.one_of("format", &[("text", false), ("json", true)])?;
     let limit = query.limit(DEFAULT_LIMIT)?;
     let mut clients = gather(shard).await?;
-    clients.sort_by(|a, b| b.delay_ms().total_cmp(&a.delay_ms()));
+    sort::by(&mut clients, |a, b| b.delay_ms().total_cmp(&a.delay_ms()));
     clients.truncate(limit);
     let sections = HistReport::parse(shard, &Query::parse("format=json", HistReport::KEYS)?)?;
     let latencies = sections[0].collect(shard).await?;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_latency::{ConnectionEntry, ConnectionsDocument, VERSION};
-use millrace_model::ShardId;
+use millrace_model::{ShardId, sort};
 use millrace_replication::Rejection;
 use millrace_runtime::sleep;
 
@@ -91,7 +91,7 @@ fn document(
     });
     let mut connections: Vec<ConnectionEntry> = with_rates.collect();
     let busy = |entry: &ConnectionEntry| entry.bytes_in_per_second + entry.bytes_out_per_second;
-    connections.sort_by(|a, b| {
+    sort::by(&mut connections, |a, b| {
         let by_bytes = || (b.bytes_in + b.bytes_out).cmp(&(a.bytes_in + a.bytes_out));
         busy(b).total_cmp(&busy(a)).then_with(by_bytes)
     });

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use millrace_latency::{CertificateExpiry, ProblemEntry, ProblemsDocument, RepairCounts, VERSION};
 use millrace_macros::boxed;
+use millrace_model::sort;
 use millrace_net::TimeSlice;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, DiskFault};
@@ -160,7 +161,9 @@ fn with_partitions(
     mut problems: Vec<ProblemEntry>,
     limit: usize,
 ) -> ProblemsDocument {
-    problems.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    sort::by(&mut problems, |a, b| {
+        (&a.topic, a.partition).cmp(&(&b.topic, b.partition))
+    });
     let total = problems.len() as u64;
     problems.truncate(limit);
     ProblemsDocument {

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use millrace_latency::{HeldBackDocument, HeldBackEntry, VERSION};
+use millrace_model::sort;
 use millrace_replication::Rejection;
 use millrace_shard::metrics::{BlockedPartition, TransactionsReport};
 use millrace_shard::shard::Shard;
@@ -74,7 +75,7 @@ pub(super) async fn of_all_shards(shard: &Rc<Shard>) -> Result<Vec<HeldBackEntry
 }
 
 fn sorted(mut entries: Vec<HeldBackEntry>) -> Vec<HeldBackEntry> {
-    entries.sort_by(|a, b| {
+    sort::by(&mut entries, |a, b| {
         let key = |entry: &HeldBackEntry| (entry.since_ms, entry.partition);
         key(a).cmp(&key(b)).then_with(|| a.topic.cmp(&b.topic))
     });

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use millrace_config::checks::kernel::Kernel;
 use millrace_latency::sample::{BrokerSample, CommitSample, HostCounters};
+use millrace_model::sort;
 use millrace_replication::cluster::{ClusterTopic, DiskFault};
 use millrace_shard::clock;
 use millrace_shard::shard::Shard;
@@ -129,13 +130,13 @@ fn add_connections(connections: Vec<Connected>, sample: &mut BrokerSample) {
             sample.active_groups.insert(group);
         }
     }
-    connections.sort_by_key(|it| Reverse(it.unsent_bytes));
+    sort::by_key(&mut connections, |it| Reverse(it.unsent_bytes));
     let blocked = connections.partition_point(|it| it.unsent_bytes > 0);
     sample
         .connections
         .extend(connections.drain(..blocked.min(MAX_EXAMPLES)));
     connections.retain(|it| it.idle_seconds < ACTIVE_SECONDS);
-    connections.sort_by_key(|it| Reverse(it.round_trip_us));
+    sort::by_key(&mut connections, |it| Reverse(it.round_trip_us));
     sample
         .connections
         .extend(connections.into_iter().take(MAX_EXAMPLES));

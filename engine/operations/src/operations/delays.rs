@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use millrace_macros::boxed;
+use millrace_model::sort;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -58,7 +59,9 @@ pub async fn list(
         entries.extend(shard.pace().filter_map(of_one?, describe).await);
     }
     let sorted = offload(entries.len(), move || {
-        entries.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        sort::by(&mut entries, |a, b| {
+            (&a.topic, a.partition).cmp(&(&b.topic, b.partition))
+        });
         entries
     });
     Ok(sorted.await)

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use millrace_latency::storage::StorageDocument;
 use millrace_macros::boxed;
+use millrace_model::sort;
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -70,7 +71,9 @@ pub(crate) async fn measure(
     let mut topics = by_topic(shard, &replicas, may_describe).await;
     let total_topics = topics.len();
     let largest = move || {
-        topics.sort_by_key(|topic| Reverse(topic.bytes.max(topic.remote_bytes)));
+        sort::by_key(&mut topics, |topic| {
+            Reverse(topic.bytes.max(topic.remote_bytes))
+        });
         topics.truncate(MAX_TOPICS);
         topics
     };

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use millrace_macros::boxed;
+use millrace_model::sort;
 use millrace_replication::Rejection;
 use millrace_shard::join;
 use millrace_shard::shard::Shard;
@@ -38,7 +39,7 @@ impl OpenTransactions {
     fn add(&mut self, transactions: Vec<OpenTransaction>) {
         self.total += transactions.len();
         self.transactions.extend(transactions);
-        self.transactions.sort_by_key(|it| it.started_ms);
+        sort::by_key(&mut self.transactions, |it| it.started_ms);
         self.transactions.truncate(MAX_DESCRIBED);
     }
 }

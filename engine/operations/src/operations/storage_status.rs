@@ -10,7 +10,7 @@ use millrace_latency::storage::{
     BacklogEntry, DirectoryEntry, MoveEntry, StorageDocument, StoreEntry,
 };
 use millrace_macros::boxed;
-use millrace_model::ShardId;
+use millrace_model::{ShardId, sort};
 use millrace_replication::Rejection;
 use millrace_shard::clock;
 use millrace_shard::partition::{BacklogCause, Directory, Partition, TierStatus};
@@ -227,12 +227,12 @@ fn merge(merged: &mut StorageDocument, part: StorageDocument) {
 }
 
 fn truncate(document: &mut StorageDocument) {
-    document
-        .backlogs
-        .sort_by_key(|it| Reverse((it.stalled, it.age_ms)));
+    sort::by_key(&mut document.backlogs, |it| {
+        Reverse((it.stalled, it.age_ms))
+    });
     document.backlogs.truncate(MAX_LISTED);
-    document
-        .moves
-        .sort_by_key(|it| (it.failure.is_none(), it.remaining_bytes.is_none()));
+    sort::by_key(&mut document.moves, |it| {
+        (it.failure.is_none(), it.remaining_bytes.is_none())
+    });
     document.moves.truncate(MAX_LISTED);
 }

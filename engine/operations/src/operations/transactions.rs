@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_macros::boxed;
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, sort};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::Operation;
 use millrace_security::rules::Resource;
@@ -114,7 +114,9 @@ pub async fn page(
         let filter = ListFilter::page(&after, limit);
         let mut listed = Transactions::of(shard).list(&filter).await?;
         let mut listed = offload(listed.len(), move || {
-            listed.sort_by(|left, other| left.transactional_id.cmp(&other.transactional_id));
+            sort::by(&mut listed, |left, other| {
+                left.transactional_id.cmp(&other.transactional_id)
+            });
             listed.truncate(limit);
             listed
         })

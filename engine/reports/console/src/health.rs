@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use millrace_latency::display::visible;
 use millrace_latency::{HeldBackEntry, ProblemsDocument, SingleReplicas};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, sort};
 use millrace_wire::BrokerMode;
 
 use crate::summaries::{format_duration, pluralize};
@@ -123,7 +123,7 @@ impl ClusterSnapshot {
                 single.to_string(),
             );
         }
-        findings.0.sort_by(|a, b| a.subject.cmp(&b.subject));
+        sort::by(&mut findings.0, |a, b| a.subject.cmp(&b.subject));
         findings.0
     }
 
@@ -311,7 +311,7 @@ impl LongTransactions {
     pub fn select(mut blocked: Vec<HeldBackEntry>, now_ms: i64) -> Option<Self> {
         let age = |it: &HeldBackEntry| now_ms.saturating_sub(it.since_ms);
         blocked.retain(|it| it.is_late || age(it) >= LONG_TRANSACTION_MS);
-        blocked.sort_by_key(|it| it.since_ms);
+        sort::by_key(&mut blocked, |it| it.since_ms);
         let age_ms = age(blocked.first()?);
         Some(Self { blocked, age_ms })
     }

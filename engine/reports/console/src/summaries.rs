@@ -2,6 +2,7 @@
 
 use millrace_latency::display::{grouped, micros, visible};
 use millrace_latency::{Document, Stage, StageCounts};
+use millrace_model::sort;
 
 use crate::verdict::Verdict;
 
@@ -244,7 +245,7 @@ pub fn latency(document: &Document, before: Option<(&str, &Document)>) -> String
         Some(band) => band.stages().collect(),
         None => medians(&document.stages),
     };
-    largest.sort_by(|(_, left), (_, other)| other.total_cmp(left));
+    sort::by(&mut largest, |(_, left), (_, other)| other.total_cmp(left));
     let sum: f64 = largest.iter().map(|(_, us)| us).sum();
     let percent = |part: f64| format!("{:.0} %", 100.0 * part / sum.max(f64::MIN_POSITIVE));
     let where_to = match largest.as_slice() {

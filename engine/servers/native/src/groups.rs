@@ -8,7 +8,7 @@ use std::rc::Rc;
 use millrace_groups as groups;
 use millrace_groups::consumer::ConsumerProtocolAssignment;
 use millrace_groups::{GroupState, GroupType};
-use millrace_model::{ErrorCode, TransactionFlow};
+use millrace_model::{ErrorCode, TransactionFlow, sort};
 use millrace_operations::coordinator::transactions::InTransaction;
 use millrace_operations::operations::{self, Caller};
 use millrace_replication::Rejection;
@@ -318,7 +318,7 @@ fn offset_to_wire(offset: groups::DescribedOffset) -> GroupOffset {
 /// Returns the groups sorted by id, or the requested page of them.
 fn list(groups: Vec<groups::ListedGroup>, requested: &ResponseScope) -> GroupResponse {
     let mut listed: Vec<_> = groups.into_iter().map(listed_to_wire).collect();
-    listed.sort_by(|a, b| a.group.cmp(&b.group));
+    sort::by(&mut listed, |a, b| a.group.cmp(&b.group));
     match requested {
         ResponseScope::After(after) => page_after(listed, after),
         _ => GroupResponse::Listed(listed),

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use millrace_latency::Stage;
-use millrace_model::{LogId, Timestamp};
+use millrace_model::{LogId, Timestamp, sort};
 
 use crate::trace::Trace;
 
@@ -101,7 +101,7 @@ impl SlowBatches {
             .filter(|(started_at, _)| now.saturating_duration_since(*started_at) < oldest);
         let mut slowest: Vec<SlowBatch> =
             recent.flat_map(|(_, batches)| batches).copied().collect();
-        slowest.sort_by_key(|batch| std::cmp::Reverse(batch.total()));
+        sort::by_key(&mut slowest, |batch| std::cmp::Reverse(batch.total()));
         slowest
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_latency::history::Traffic;
-use millrace_model::TopicId;
+use millrace_model::{TopicId, sort};
 
 use super::exposition::{Kind, Page, escaped};
 use super::{ShardSnapshot, Unit};
@@ -45,7 +45,9 @@ pub(super) fn render(page: &mut Page, shards: &[ShardSnapshot]) {
         *sums.entry(topic).or_default() += *traffic;
     }
     let mut sums: Vec<_> = sums.into_iter().collect();
-    sums.sort_by_key(|(_, it)| Reverse(it.in_bytes.saturating_add(it.out_bytes)));
+    sort::by_key(&mut sums, |(_, it)| {
+        Reverse(it.in_bytes.saturating_add(it.out_bytes))
+    });
     let mut by_topic = |name, unit, help, value: fn(&Traffic) -> u64| {
         let mut family = page.family(name, Kind::Counter, unit, help);
         for (topic, traffic) in sums.iter().take(MAX_TOPICS) {

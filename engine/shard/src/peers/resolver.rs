@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** at most one lookup per name is running.
 
+use millrace_model::sort;
 use millrace_runtime::collections::HashMap;
 use std::cell::RefCell;
 use std::io;
@@ -182,7 +183,7 @@ async fn look_up(name: Rc<Name>, host: String, lookup: Lookup) {
         Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
         Ok(mut addresses) => {
             // Brokers listen on IPv4 by default.
-            addresses.sort_by_key(SocketAddr::is_ipv6);
+            sort::by_key(&mut addresses, SocketAddr::is_ipv6);
             addresses.dedup();
             addresses.truncate(MAX_ADDRESSES);
             state.addresses = addresses;

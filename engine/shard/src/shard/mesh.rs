@@ -131,10 +131,10 @@ impl Mesh {
     pub async fn round_trip<T>(
         &self,
         to: ShardId,
-        message: impl FnOnce(Reply<T>) -> Message,
+        message: Message,
+        response: oneshot::Receiver<T>,
     ) -> Result<T, ShardEnded> {
-        let (reply, response) = reply();
-        self.send(to, message(reply)).await?;
+        self.send(to, message).await?;
         across(response).await.map_err(|_| ShardEnded(to))
     }
 

@@ -6,6 +6,7 @@
 
 pub mod access;
 mod budgets;
+mod calls;
 pub mod certificates;
 mod compaction;
 mod companions;
@@ -87,7 +88,7 @@ use exchange::Exchange;
 use info::ShardInfo;
 use maintenance::MaintenanceSchedule;
 use membership::Membership;
-use mesh::{Mesh, Message, Reply};
+use mesh::Mesh;
 use partitions::Partitions;
 use presence::Presence;
 use producer_ids::ProducerIds;
@@ -315,57 +316,6 @@ impl Shard {
     /// Returns the settings of a partition's topic.
     pub fn topic_settings(&self, log: LogId) -> Result<Rc<TopicSettings>, Rejection> {
         self.metadata.settings(log)
-    }
-
-    /// Sends a message to a shard, possibly this one, and waits for the reply.
-    pub async fn round_trip<T>(
-        &self,
-        shard: ShardId,
-        message: impl FnOnce(Reply<T>) -> Message,
-    ) -> Result<T, Rejection> {
-        self.send_outboxes();
-        let response = self.mesh.round_trip(shard, message).await;
-        response.map_err(|ended| {
-            let code = ErrorCode::NotLeaderOrFollower;
-            Rejection::new(code, format!("{ended}; try again later"))
-        })
-    }
-
-    /// Runs `work` on a shard, possibly this one, and returns its result. Calls from one task to
-    /// one shard start in the order in which they were first polled.
-    pub async fn on<T, F>(
-        self: &Rc<Self>,
-        shard: ShardId,
-        work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
-    ) -> Result<T, Rejection>
-    where
-        T: Send + 'static,
-        F: Future<Output = T> + 'static,
-    {
-        if shard == self.info.id() {
-            return Ok(work(Rc::clone(self)).await);
-        }
-        let begin = |reply: Reply<T>| {
-            Message::Work(Box::new(move |shard: &Rc<Shard>| {
-                let work = work(Rc::clone(shard));
-                shard.spawn(async move { reply.send(work.await) });
-            }))
-        };
-        self.round_trip(shard, begin).await
-    }
-
-    /// Runs `work` on all shards concurrently, so that the latency does not grow with their number.
-    /// Returns the results in shard order.
-    pub async fn on_all<T, F>(
-        self: &Rc<Self>,
-        work: impl FnOnce(Rc<Shard>) -> F + Clone + Send + 'static,
-    ) -> Vec<Result<T, Rejection>>
-    where
-        T: Send + 'static,
-        F: Future<Output = T> + 'static,
-    {
-        let calls = self.all_shards().map(|shard| self.on(shard, work.clone()));
-        crate::join::all(calls, usize::MAX).await
     }
 
     /// Returns the ids of all shards of the broker.

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use millrace_model::{BrokerId, LogId, ShardCount};
+use millrace_model::{BrokerId, LogId, ShardCount, sort};
 
 use super::gauges::{Gauges, TARGET};
 use super::rates::Rate;
@@ -212,7 +212,7 @@ impl<'a> Layout<'a> {
             placement.replicas.push(to);
             placement.is_copied = true;
         }
-        placement.replicas.sort_by_key(|it| *it != change.leader);
+        sort::by_key(&mut placement.replicas, |it| *it != change.leader);
     }
 
     /// Returns whether the current goal may go on. One step can change two placements.
@@ -230,7 +230,7 @@ impl<'a> Layout<'a> {
         let mut targets: Vec<_> = (0..self.nodes.len())
             .filter(|it| self.nodes[*it].accepts_replicas)
             .collect();
-        targets.sort_by(|a, b| {
+        sort::by(&mut targets, |a, b| {
             key(*a).total_cmp(&key(*b)).then_with(|| {
                 self.replicas_per_core(*a)
                     .total_cmp(&self.replicas_per_core(*b))

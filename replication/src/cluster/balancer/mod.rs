@@ -22,7 +22,7 @@ mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_model::{BrokerId, LogId, Timestamp};
+use millrace_model::{BrokerId, LogId, Timestamp, sort};
 
 pub use plan::{Blocker, BrokerLoad, MAX_PLANNED_MOVES, Move, Plan, Reason};
 pub use report::{DirectoryLoad, LoadReport, LoadResponse, ReplicaLoad};
@@ -122,7 +122,7 @@ impl Balancer {
         let full = layout.nodes.iter().filter(|it| it.lacks_space.get());
         plan.blockers
             .extend(full.map(|it| Blocker::NoSpace(it.broker.id)));
-        plan.moves.sort_by_key(Move::copies);
+        sort::by_key(&mut plan.moves, Move::copies);
         self.previous = Some(sample);
         plan
     }

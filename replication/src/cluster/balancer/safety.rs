@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use millrace_model::{BrokerId, LogId};
+use millrace_model::{BrokerId, LogId, sort};
 
 use super::layout::{Layout, Node, Route};
 use super::space::{CANCEL_LIMIT, FILL_LIMIT, RELIEF_LIMIT, REQUIRED_LIMIT, footprint};
@@ -81,7 +81,7 @@ impl Layout<'_> {
             }
             let mut largest = Vec::from_iter(self.nodes[from].replicas.iter().copied());
             largest.retain(|it| self.placements[*it].bytes > 0);
-            largest.sort_by_key(|it| Reverse(self.placements[*it].bytes));
+            sort::by_key(&mut largest, |it| Reverse(self.placements[*it].bytes));
             for index in largest {
                 if excess(&self.nodes[from], FILL_LIMIT) <= 0.0 || !self.has_budget() {
                     break;

@@ -1,6 +1,6 @@
 //! The limits on disk usage, and the balance of one broker's directories.
 
-use millrace_model::LogId;
+use millrace_model::{LogId, sort};
 
 use super::{DirectoryLoad, LoadReport};
 
@@ -62,7 +62,7 @@ impl LoadReport {
         let replicas = |index| self.replicas.iter().filter(move |it| it.directory == index);
         let share = |it: &DirectoryLoad| it.fraction(replicas(it.index).map(|it| it.bytes).sum());
         let mut shares: Vec<_> = self.directories.iter().map(|it| (it, share(it))).collect();
-        shares.sort_by(|a, b| a.1.total_cmp(&b.1));
+        sort::by(&mut shares, |a, b| a.1.total_cmp(&b.1));
         shares.iter().rev().find_map(|(source, high)| {
             let is_full = source.headroom(RELIEF_LIMIT) < 0.0;
             let mut targets = shares

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use millrace_model::TopicId;
+use millrace_model::{TopicId, sort};
 
 use super::Reason;
 use super::gauges::METRICS;
@@ -156,7 +156,7 @@ impl Layout<'_> {
         let mut sources: Vec<_> = (0..self.nodes.len())
             .filter(|it| spread.replicas[*it] > 1 && self.nodes[*it].accepts_replicas)
             .collect();
-        sources.sort_by(|a, b| {
+        sort::by(&mut sources, |a, b| {
             surplus(*b).total_cmp(&surplus(*a)).then_with(|| {
                 self.replicas_per_core(*b)
                     .total_cmp(&self.replicas_per_core(*a))

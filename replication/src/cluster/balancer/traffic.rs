@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use millrace_model::sort;
+
 use super::Reason;
 use super::damping::Overloads;
 use super::gauges::{METRICS, Metric, TARGET, TRIGGER};
@@ -130,7 +132,7 @@ impl Layout<'_> {
         self.best_step(source, moves.iter().map(|it| [*it]))
             .or_else(|| {
                 let rate = |it: &Change| self.placements[it.placement].rate.of(gauge.metric);
-                moves.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
+                sort::by(&mut moves, |a, b| rate(b).total_cmp(&rate(a)));
                 let first_moves = moves.iter().take(FIRST_MOVES);
                 self.best_step(
                     source,
@@ -202,7 +204,7 @@ impl Layout<'_> {
                 ) {
                     return Some(step);
                 }
-                allowed.sort_by(|a, b| rate(*b).total_cmp(&rate(*a)));
+                sort::by(&mut allowed, |a, b| rate(*b).total_cmp(&rate(*a)));
                 let mut exchanges = Vec::new();
                 for busy in allowed.into_iter().take(FIRST_MOVES) {
                     let topic = self.topics[self.placements[busy].topic].clone();

@@ -13,6 +13,8 @@ pub mod kernel;
 use std::fmt;
 use std::net::SocketAddr;
 
+use millrace_model::sort;
+
 use crate::config::{ByteSize, Config, MemoryLimit, MemorySize, Shortfall};
 
 pub use host_info::{DirectIo, HostInfo, PortInUse, RLimit, raise_limits};
@@ -78,7 +80,7 @@ pub fn evaluate(host: &HostInfo, config: &Config) -> Vec<Finding> {
     free_memory(host, config, &mut findings);
     ports(host, &mut findings);
     socket_buffers(host, &mut findings);
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    sort::by_key(&mut findings, |finding| std::cmp::Reverse(finding.severity));
     findings
 }
 

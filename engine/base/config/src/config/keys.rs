@@ -152,12 +152,7 @@ macro_rules! settings {
             /// Returns every key with its effective value, formatted as Kafka tools show it.
             #[must_use]
             pub fn entries(&self) -> Vec<Entry> {
-                vec![$(Entry {
-                    name: $name,
-                    value: self.$field.text(),
-                    is_default: <$type as Setting>::parse($default).as_ref() == Ok(&self.$field),
-                    help: concat!($($doc),+),
-                },)*]
+                vec![$(Entry::new($name, &self.$field, $default, concat!($($doc),+)),)*]
             }
         }
     };
@@ -174,6 +169,24 @@ pub struct Entry {
     pub is_default: bool,
     /// The help text.
     pub help: &'static str,
+}
+
+impl Entry {
+    /// Inlining it for every key would add over 100 kB of code.
+    #[inline(never)]
+    fn new<T: Setting + PartialEq>(
+        name: &'static str,
+        value: &T,
+        default: &str,
+        help: &'static str,
+    ) -> Self {
+        Self {
+            name,
+            value: value.text(),
+            is_default: T::parse(default).as_ref() == Ok(value),
+            help,
+        }
+    }
 }
 
 /// Returns each key that provides a topic default, with the name of the topic setting.

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_model::sort;
+
 use super::error::Source;
 use super::hints::implies_protection;
 use super::keys::Key;
@@ -84,7 +86,9 @@ pub(super) fn millrace_settings(environment: &BTreeMap<String, String>) -> Vec<S
 /// precedence.
 pub(super) fn of_kafka(environment: &BTreeMap<String, String>) -> Vec<SourcedValue> {
     let mut variables: Vec<_> = environment.iter().collect();
-    variables.sort_by_key(|(variable, _)| variable.starts_with(BITNAMI_PREFIX));
+    sort::by_key(&mut variables, |(variable, _)| {
+        variable.starts_with(BITNAMI_PREFIX)
+    });
     let setting = |(variable, text): (&String, &String)| {
         let name = variable.strip_prefix(BITNAMI_PREFIX);
         let name = name.or_else(|| variable.strip_prefix(KAFKA_PREFIX))?;

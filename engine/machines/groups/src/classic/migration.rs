@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_model::ErrorCode;
+use millrace_model::{ErrorCode, sort};
 
 use super::hold::Hold;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State};
@@ -78,7 +78,7 @@ impl Member {
     /// Exports the member, with the protocol in use listed first.
     fn export(&self, id: &str, in_use: Option<&str>) -> ExportedClassicMember {
         let mut protocols = self.protocols.clone();
-        protocols.sort_by_key(|(name, _)| Some(name.as_str()) != in_use);
+        sort::by_key(&mut protocols, |(name, _)| Some(name.as_str()) != in_use);
         ExportedClassicMember {
             member: id.to_owned(),
             instance: self.instance.clone(),

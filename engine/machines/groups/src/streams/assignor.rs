@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use millrace_model::sort;
+
 use super::layout::TaskRange;
 use super::member::Member;
 use super::{Assignment, Task};
@@ -103,7 +105,7 @@ fn place_active(placements: &mut [Placement], loads: &mut Loads) {
     };
     // In partition order, an overloaded member keeps an equal share of each subtopology.
     let mut by_partition: Vec<_> = placements.iter_mut().collect();
-    by_partition.sort_by_key(|it| it.task.partition);
+    sort::by_key(&mut by_partition, |it| it.task.partition);
     for placement in by_partition {
         if let Some(member) = placement.previous_active {
             try_place(loads, placement, member);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_model::{ErrorCode, TopicName, is_internal_topic};
+use millrace_model::{ErrorCode, TopicName, is_internal_topic, sort};
 
 use super::limits::{MAX_ID_LEN, MAX_TOPOLOGY_LEN};
 use super::{failure, record};
@@ -73,12 +73,13 @@ impl Topology {
     pub(super) fn normalized(mut self) -> Result<Self, Failure> {
         let invalid = |message| failure(ErrorCode::StreamsInvalidTopology, message);
         self.check().map_err(invalid)?;
-        self.subtopologies
-            .sort_by(|a, b| sort_key(&a.id).cmp(&sort_key(&b.id)));
+        sort::by(&mut self.subtopologies, |a, b| {
+            sort_key(&a.id).cmp(&sort_key(&b.id))
+        });
         for subtopology in &mut self.subtopologies {
             subtopology.repartition_sinks.sort();
             subtopology.copartition_groups.sort();
-            subtopology.changelogs.sort_by(|a, b| a.name.cmp(&b.name));
+            sort::by(&mut subtopology.changelogs, |a, b| a.name.cmp(&b.name));
             subtopology
                 .internal_topics_mut()
                 .for_each(|it| it.settings.sort());

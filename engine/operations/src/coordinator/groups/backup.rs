@@ -8,7 +8,7 @@ use millrace_groups::{
     Client, ClientOffset, CommitOffset, CommittedOffset, FetchOffsets, GroupType, PartitionCommit,
     Request, Response,
 };
-use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset};
+use millrace_model::{ErrorCode, LeaderEpoch, LogId, Offset, sort};
 use millrace_replication::Rejection;
 use millrace_shard::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -105,7 +105,7 @@ pub(crate) async fn export(shard: &Rc<Shard>, log: LogId) -> Result<Vec<GroupBac
         }));
         pace.step().await;
     }
-    groups.sort_by(|a, b| a.group.cmp(&b.group));
+    sort::by(&mut groups, |a, b| a.group.cmp(&b.group));
     Ok(groups)
 }
 

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use millrace_model::{BrokerId, LeaderEpoch, LogId, Timestamp};
+use millrace_model::{BrokerId, LeaderEpoch, LogId, Timestamp, sort};
 use millrace_replication::cluster::{self, LeaderRecovery};
 use millrace_runtime::{elapsed, now, sleep};
 use millrace_wire::LogState;
@@ -285,7 +285,7 @@ fn decide(
             None => awaited.push(broker),
         }
     }
-    peer_candidates.sort_by_key(|it| !it.is_witness());
+    sort::by_key(&mut peer_candidates, |it| !it.is_witness());
     let plan = peer_candidates
         .iter()
         .find_map(|it| it.plan(local_logs, election.epoch, &peer_candidates));

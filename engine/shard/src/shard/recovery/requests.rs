@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use millrace_macros::boxed;
-use millrace_model::{BrokerId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId};
+use millrace_model::{
+    BrokerId, ErrorCode, LeaderEpoch, LogId, MAX_FRAME_LEN, ShardCount, ShardId, sort,
+};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::{BrokerState, Cluster, DiskFault};
 use millrace_replication::partition::OtherLog;
@@ -213,7 +215,7 @@ impl OtherReplicas for PeerReplicas {
         };
         let mut state = shard.metadata.partition(log).unwrap_or_default();
         state.replicas.retain(|it| *it != shard.broker());
-        state.replicas.sort_by_key(|it| {
+        sort::by_key(&mut state.replicas, |it| {
             (
                 state.leader != Some(*it),
                 !state.in_sync.contains(it),

@@ -4,6 +4,8 @@
 //! environment variables often cannot tell them apart. A security setting that matches no listener
 //! is an error: the listener that it was meant for would be less protected than intended.
 
+use millrace_model::sort;
+
 use super::super::sourced::{Layer, Report, SourcedValue, display_value};
 use super::super::{from_kafka, older_kafka};
 use super::table::{Client, Table};
@@ -97,7 +99,7 @@ impl<'a> Scope<'a> {
 /// Validates the prefixed settings and returns those that take effect.
 pub(super) fn overrides(layer: &Layer, table: &Table, report: &mut Report) -> Vec<Override> {
     let mut prefixed: Vec<&SourcedValue> = layer.prefixed.iter().collect();
-    prefixed.sort_by_key(|configured| configured.origin);
+    sort::by_key(&mut prefixed, |configured| configured.origin);
     let mut overrides: Vec<Override> = Vec::new();
     for configured in prefixed {
         match assign(configured, table, report) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_model::sort;
 use millrace_replication::cluster::{MAX_ENDPOINTS, MAX_NAME_LEN};
 
 use super::super::images::is_bitnami_variable;
@@ -325,7 +326,7 @@ impl Reader<'_> {
             });
         }
         if let Some(name) = self.inter_broker(listeners, advertised) {
-            clients.sort_by_key(|client| client.name != name);
+            sort::by_key(&mut clients, |client| client.name != name);
         }
         clients
     }

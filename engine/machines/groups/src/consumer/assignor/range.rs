@@ -8,12 +8,16 @@
 
 use std::collections::BTreeMap;
 
+use millrace_model::sort;
+
 use super::{Assignment, MemberSpec, Spec};
 use crate::consumer::Partitions;
 
 pub(super) fn assign(spec: &Spec) -> Assignment {
     let mut members: Vec<(&String, &MemberSpec)> = spec.members.iter().collect();
-    members.sort_by_key(|(id, member)| (member.instance.is_none(), &member.instance, *id));
+    sort::by_key(&mut members, |(id, member)| {
+        (member.instance.is_none(), &member.instance, *id)
+    });
     let mut subscribers = BTreeMap::new();
     for topic in members.iter().flat_map(|(_, member)| &*member.topics) {
         *subscribers.entry(*topic).or_insert(0u32) += 1;

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use millrace_model::TopicId;
+use millrace_model::{TopicId, sort};
 
 use super::{Assignment, MemberSpec, Spec};
 use crate::consumer::Partitions;
@@ -118,7 +118,7 @@ fn heterogeneous(spec: &Spec, members: &[(&String, &MemberSpec)]) -> Vec<Partiti
     }
     // Topics with the fewest subscribers go first because they have the least choice.
     let mut order: Vec<&mut Topic> = topics.values_mut().collect();
-    order.sort_by_key(|topic| topic.subscribers.len());
+    sort::by_key(&mut order, |topic| topic.subscribers.len());
     for topic in &mut order {
         topic.fill(&mut loads);
     }

@@ -8,7 +8,7 @@ use millrace_console::responses::{
 };
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_latency::Counts;
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, sort};
 use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
 use millrace_operations::observe;
 use millrace_operations::operations;
@@ -252,7 +252,7 @@ pub(super) async fn changes(request: &Request<'_>) -> ApiResult {
             changes.map(move |change| describe_change(broker, change))
         })
         .collect();
-    changes.sort_by_key(|change| std::cmp::Reverse(change.at_ms));
+    sort::by_key(&mut changes, |change| std::cmp::Reverse(change.at_ms));
     changes.truncate(request.limit()?);
     Ok(json(&Changes {
         changes,
@@ -293,7 +293,7 @@ pub(super) async fn disks(request: &Request<'_>) -> ApiResult {
         queries.call_all::<DiskUse>(&caller, queries.other_brokers(), &ClusterQuery::Disk);
     let (brokers, failed_brokers) = pending.await;
     disks.extend(brokers.into_iter().map(|(_, disk)| disk));
-    disks.sort_by_key(|disk| disk.broker);
+    sort::by_key(&mut disks, |disk| disk.broker);
     let missing = missing(request.shard, &failed_brokers);
     Ok(json(&Disks { disks, missing }))
 }

@@ -11,6 +11,7 @@ use millrace_console::health::{
 use millrace_console::responses::{Broker, ClusterProblem, Severity};
 use millrace_console::summaries::{self, PartitionProblem, pluralize};
 use millrace_controller::ControllerStatus;
+use millrace_model::sort;
 use millrace_operations::observe::{ClusterSummary, TopicFilter, UnhealthyTopic};
 use millrace_replication::cluster::{self, BrokerState, Operation};
 use millrace_runtime::sleep;
@@ -94,7 +95,7 @@ pub(super) async fn all(
     };
     others.extend(or(transaction_problems(request, brokers), timeout).await);
     others.extend(risks.into_iter().filter_map(finding_to_problem));
-    others.sort_by_key(|problem| problem.severity);
+    sort::by_key(&mut others, |problem| problem.severity);
     let severity = others
         .first()
         .map_or(Severity::Warn, |worst| worst.severity);

@@ -11,7 +11,7 @@ use millrace_console::record::Long;
 use millrace_console::responses::{Group, GroupOffset, Groups, Missing, OneGroup, ReadBy};
 use millrace_console::summaries::{self, Worst};
 use millrace_console::verdict::{SAMPLES, Sample, Verdict, classify, rates};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, sort};
 use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
 use millrace_operations::operations::progress::{GroupSummary, PartitionProgress};
@@ -249,7 +249,9 @@ pub(super) async fn list(request: &Request<'_>) -> ApiResult {
 /// first row.
 fn page(mut rows: Vec<Group>, after: Option<&str>, limit: usize) -> (usize, Vec<Group>) {
     let sort_key = |row: &Group| Reverse((row.verdict, row.behind_ms, row.lag));
-    rows.sort_by(|a, b| (sort_key(a), &a.group).cmp(&(sort_key(b), &b.group)));
+    sort::by(&mut rows, |a, b| {
+        (sort_key(a), &a.group).cmp(&(sort_key(b), &b.group))
+    });
     let partition = after.and_then(|after| rows.iter().position(|row| row.group == after));
     let from = partition.map_or(0, |partition| partition + 1);
     (from, rows.into_iter().skip(from).take(limit).collect())
@@ -338,7 +340,7 @@ fn described(
     let inspected = inspected
         .map(|(progress, samples)| (classify(&samples, group.size > 0), samples, progress));
     let mut inspected: Vec<_> = inspected.collect();
-    inspected.sort_by_key(|(verdict, samples, progress)| {
+    sort::by_key(&mut inspected, |(verdict, samples, progress)| {
         let lag_ms = samples.last().and_then(|check| check.behind_ms);
         (
             Reverse((*verdict, lag_ms)),

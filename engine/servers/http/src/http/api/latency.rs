@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use millrace_console::responses::{Before, Core, CoresResponse, LagHistory, Latency, StageLatency};
 use millrace_console::summaries;
 use millrace_latency::{Document, ShardDocument, ShardTime, Stage, StageCounts};
-use millrace_model::{BrokerId, ErrorCode};
+use millrace_model::{BrokerId, ErrorCode, sort};
 use millrace_net::http::Reply;
 use millrace_operations::cluster_queries::FailedBroker;
 use millrace_operations::observe::PageError;
@@ -207,7 +207,9 @@ pub(super) async fn merge_from_brokers(request: &Request<'_>, path: &str, list: 
     let mut rows = request.shard.pace().filter_map(rows, visible).await;
     // Order slow batches by latency across all brokers.
     let total_us = |row: &Value| row["total_us"].as_f64().unwrap_or(0.0);
-    rows.sort_by(|one, other| total_us(other).total_cmp(&total_us(one)));
+    sort::by(&mut rows, |one, other| {
+        total_us(other).total_cmp(&total_us(one))
+    });
     // Each broker has named only itself.
     merged.remove("brokers");
     merged.insert(list.to_owned(), rows.into());

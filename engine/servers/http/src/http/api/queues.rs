@@ -9,7 +9,7 @@ use millrace_console::commands;
 use millrace_console::record::Long;
 use millrace_console::responses::GroupOffset;
 use millrace_console::verdict::Verdict;
-use millrace_model::{ErrorCode, Offset};
+use millrace_model::{ErrorCode, Offset, sort};
 use millrace_operations::operations::progress::GroupSummary;
 use millrace_operations::operations::{Intent, queue_admin, topics};
 use millrace_replication::Rejection;
@@ -183,7 +183,9 @@ pub(super) async fn describe(request: &Request<'_>) -> ApiResult {
     let configs = queue_admin::overrides(shard, &caller, name).ok();
     let has_dead_letter_topic = shard.share_settings(name).dead_letter_topic.is_some();
     let described = offload(partitions.len() + group.size, move || {
-        partitions.sort_by_key(|it| (it.offsets.is_ok(), std::cmp::Reverse(it.counts.lag())));
+        sort::by_key(&mut partitions, |it| {
+            (it.offsets.is_ok(), std::cmp::Reverse(it.counts.lag()))
+        });
         json!({
             "group": group.group,
             "state": group.state,
@@ -305,7 +307,7 @@ pub(super) async fn delays(request: &Request<'_>) -> ApiResult {
     );
     let (topics, failed) = cluster.delayed_records(&request.caller(), topic).await?;
     let mut topics = Vec::from_iter(topics);
-    topics.sort_by_key(|(_, it)| std::cmp::Reverse(it.records));
+    sort::by_key(&mut topics, |(_, it)| std::cmp::Reverse(it.records));
     let rows = topics
         .iter()
         .take(request.limit()?)

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use millrace_console::record::Long;
 use millrace_console::responses::Missing;
 use millrace_latency::{HeldBackDocument, HeldBackEntry};
-use millrace_model::BrokerId;
+use millrace_model::{BrokerId, sort};
 use millrace_operations::cluster_queries::{ClusterQuery, FailedBroker};
 use millrace_operations::operations::open_transactions::{self, OpenTransactions};
 use millrace_replication::cluster::Operation;
@@ -59,7 +59,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
     let (mut open, failed) = list_open(request, Vec::new()).await;
     failed_brokers.extend(failed);
     let oldest = offload(open.transactions.len(), move || {
-        open.transactions.sort_by_key(|it| it.started_ms);
+        sort::by_key(&mut open.transactions, |it| it.started_ms);
         open.transactions.truncate(limit);
         open
     });
@@ -114,7 +114,7 @@ pub(super) async fn blocked_partitions(request: &Request<'_>) -> BlockedPartitio
         }
     }
     let sorted = offload(entries.len(), move || {
-        entries.sort_by_key(|entry| entry.since_ms);
+        sort::by_key(&mut entries, |entry| entry.since_ms);
         entries
     });
     BlockedPartitions {
