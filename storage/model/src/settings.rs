@@ -4,7 +4,7 @@
 //! internally. [`TopicSettings::resolve`] is the only conversion from one to the other.
 //!
 //! All Kafka topic settings are accepted, with Kafka's ranges. Values that Millrace ignores or
-//! adjusts are kept in [`TopicSettings::asked`], so that clients read back what was set.
+//! adjusts are kept in [`TopicSettings::requested`], so that clients read back what was set.
 
 mod mirror;
 mod names;
@@ -150,8 +150,8 @@ impl TopicSettings {
         let canonical = canonical.ok_or_else(|| error(format!("must be {}", setting.values)))?;
         (setting.store)(self, &canonical);
         match canonical == (setting.format)(self) {
-            true => self.asked.remove(setting.name),
-            false => self.asked.insert(setting.name, canonical),
+            true => self.requested.remove(setting.name),
+            false => self.requested.insert(setting.name, canonical),
         };
         Ok(())
     }
@@ -168,7 +168,7 @@ impl TopicSettings {
     }
 
     fn reported(&self, setting: &SettingDefinition) -> String {
-        let requested = self.asked.get(setting.name);
+        let requested = self.requested.get(setting.name);
         requested.cloned().unwrap_or_else(|| (setting.format)(self))
     }
 

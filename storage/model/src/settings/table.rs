@@ -94,7 +94,7 @@ macro_rules! table {
             pub mirror: Option<Box<super::MirrorState>>,
             /// Configured values that differ from the effective ones: settings that Millrace
             /// ignores, and values outside the range that the log supports.
-            pub asked: BTreeMap<&'static str, String>,
+            pub requested: BTreeMap<&'static str, String>,
         }
 
         impl Default for TopicSettings {
@@ -105,7 +105,7 @@ macro_rules! table {
                     remote_storage_activated: false,
                     remote_storage_source: None,
                     mirror: None,
-                    asked: BTreeMap::new(),
+                    requested: BTreeMap::new(),
                 }
             }
         }

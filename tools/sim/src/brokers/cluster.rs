@@ -62,7 +62,7 @@ impl History {
         nemesis: &mut Nemesis,
         random: &mut fastrand::Rng,
     ) -> Result<Clients, Violation> {
-        tracing::debug!(climate = ?profile, "starting a history");
+        tracing::debug!(?profile, "starting a history");
         self.prepare(profile, nemesis)?;
         let mut working = self.produce(random);
         working.extend(self.produce_natively());
