@@ -8,8 +8,10 @@
 //!
 //! The broker simulator does not expose every fault. These are detected in their own crates:
 //! - `AckBeforeHighWatermark`, in a function that brokers do not call (`AckOfLeaderAlone` is the same in their own code),
-//!   `FallingHighWatermark`, `ForgottenProposal` and `SkippedDivergence`: `replication/tests/partition_simulation/planted.rs`;
+//!   `FallingHighWatermark`, `ForgottenProposal`, `SkippedDivergence` and `SkippedFencing`:
+//!   `replication/tests/partition_simulation/planted.rs`;
 //! - `BlindAlterPartition`, `FencedInSync` and `HastyMembership`: `replication/tests/quorum/mod.rs`;
+//! - `TakenBackCounts`: `engine/shard/src/partition/replicas/tests/failing.rs`;
 //! - `TakenBackFromReplicas`, after which a leader resigns: `storage/tests/replica.rs`.
 
 use std::ops::Range;
@@ -85,7 +87,6 @@ searched! { Cluster:
     detects_wait_for_expired_pause: replicas PauseWithoutEnd from 0;
     detects_unnotified_waiters_of_deleted_topic: engine UnnotifiedWaiters from 100;
     detects_missing_retry_of_replica_open: engine FailedOpeningForgotten from 38;
-    detects_counted_rolled_back_batch: engine TakenBackCounts from 16;
     detects_response_applied_to_later_leader_epoch: engine LateResponseApplied from 146;
 }
 
@@ -145,10 +146,9 @@ searched! { Cluster:
     detects_missing_offset_replay: groups OffsetsNotReplayed from 0;
     detects_group_response_before_write: groups ResponseBeforeWrite from 1;
     detects_truncation_to_high_watermark: replicas TruncateToHighWatermark from 26;
-    detects_skipped_fencing: replicas SkippedFencing from 8;
     detects_replica_counted_before_fetch: replicas CountUnfetched from 4;
     detects_isr_join_below_epoch_start: replicas JoinBelowEpochStart from 8;
-    detects_vote_for_shorter_log: metadata VoteForShorterLog from 1;
+    detects_vote_for_shorter_log: metadata VoteForShorterLog from 20;
     detects_departed_broker_as_voter: metadata LeaverVotes from 4;
     detects_wrong_truncation: storage WrongTruncation from 19;
 }
