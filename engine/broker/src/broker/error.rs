@@ -47,7 +47,9 @@ pub enum StartError {
     Http(BindError),
     /// A shard cannot be started: a resource limit is too low, or io_uring is required but
     /// unavailable.
-    #[error("shard {shard} failed to start: {reason}")]
+    #[error(
+        "shard {shard} failed to start: {reason}; check the limits on open files, locked memory and threads (ulimit -a), or use fewer cores"
+    )]
     Executor {
         /// The shard.
         shard: ShardId,

@@ -20,13 +20,14 @@ use super::{StartError, slice};
 pub(super) struct Threads(Vec<(Running<usize>, flume::Receiver<Infallible>)>);
 
 impl Threads {
-    /// Starts the shards, pinned to `cores` if given.
+    /// Starts the shards, pinned to `cores` if given, and waits until each has its executor.
     pub(super) fn start(
         &mut self,
         all_inputs: Vec<ShardInputs>,
         kind: Kind,
         cores: Option<&[usize]>,
     ) -> Result<(), StartError> {
+        let mut executors = Vec::new();
         for inputs in all_inputs {
             let id = inputs.id;
             let options = Start {
@@ -35,8 +36,11 @@ impl Threads {
                 kind,
             };
             let (alive, ended) = flume::bounded(0);
+            let (created, executor) = flume::bounded(1);
             let started = millrace_runtime::start(&options, move || async move {
                 SHARD.set(Some(id));
+                // The send fails only if startup was aborted.
+                let _ = created.send(());
                 let _alive: flume::Sender<Infallible> = alive;
                 if let Err(error) = slice::shorten() {
                     tracing::debug!(%error, "cannot set the time slice of this shard; it keeps the default");
@@ -50,6 +54,15 @@ impl Threads {
             // On error, dropping the remaining inputs closes the channels that started shards wait
             // on.
             self.0.push((started?, ended));
+            executors.push((id, executor));
+        }
+        // A thread that cannot create its executor exits without running the shard.
+        for (shard, executor) in executors {
+            if executor.recv().is_err() {
+                let (thread, _) = self.0.remove(usize::from(shard.0));
+                let reason = thread.join().err().unwrap_or_default();
+                return Err(StartError::Executor { shard, reason });
+            }
         }
         Ok(())
     }

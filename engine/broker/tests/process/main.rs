@@ -12,6 +12,7 @@ mod groups;
 mod journal;
 mod outside;
 mod reader_memory;
+mod resource_limits;
 mod restart;
 mod seccomp;
 mod startup;
