@@ -37,6 +37,9 @@ const QUIET_PERIOD: Duration = Duration::from_secs(32);
 /// All replicas are in sync again within this time after the fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Longer than the interval at which the controller elects preferred leaders.
+const PREFERRED_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// `request.timeout.ms` of librdkafka.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -140,6 +143,7 @@ impl History {
         if trial == Trial::LongAbsence {
             return self.try_long_absence(faulty, random);
         }
+        self.await_preferred_leaders()?;
         let producers = Rc::<Producers>::default();
         for partition in 0..self.setting.partitions {
             self.client(produce(
@@ -215,6 +219,25 @@ impl History {
             );
         }
         Ok(producers.waits.borrow().len() as u64)
+    }
+
+    /// The topic may be older than a broker's registration. Moving a leader to that broker during the
+    /// trial would cause a retry.
+    fn await_preferred_leaders(&self) -> Result<(), Violation> {
+        let deadline = self.world.age() + PREFERRED_LEADER_TIMEOUT;
+        let replicas = || {
+            self.machines
+                .iter()
+                .flat_map(|it| it.replicas(self.setting.topic))
+        };
+        while replicas().any(|it| it.state.leader != it.state.replicas.first().copied()) {
+            ensure!(
+                self.world.age() < deadline,
+                "a preferred replica does not lead"
+            );
+            self.advance(CHECK_INTERVAL)?;
+        }
+        Ok(())
     }
 
     fn begin_trial(&self, trial: Trial, faulty: &Machine, other: &Machine, producers: &Producers) {
