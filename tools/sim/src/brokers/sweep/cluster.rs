@@ -27,6 +27,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval at which the brokers are inspected.
 const STEP: Duration = Duration::from_millis(100);
 
+/// The longest time in which the work of idle brokers is counted.
+const IDLE_WINDOW: Duration = Duration::from_secs(2);
+
 /// Little memory keeps the journal files small. Leaders stay where they are.
 const SETTINGS: &str = "journal = \"auto\"\nshard.memory.bytes = \"16MiB\"\n\
     auto.leader.rebalance.enable = false";
@@ -64,7 +67,7 @@ impl Cluster {
         operation(self);
         let (mut counts, duration) = (counts::stop(), self.world.age() - started_at);
         self.wait_until_idle();
-        let idle_time = duration.clamp(STEP, 20 * STEP);
+        let idle_time = duration.clamp(STEP, IDLE_WINDOW);
         counts::start(CLIENT);
         self.world.run_for(idle_time);
         for (count, idle) in counts.iter_mut().zip(counts::stop()) {
@@ -102,6 +105,7 @@ impl Cluster {
 
     /// Enables compaction, and waits until it has ended.
     pub(super) fn compact(&self) {
+        let mut end = self.world.age();
         let settings = [("cleanup.policy", "compact"), ("segment.ms", "1000")];
         self.call(
             1,
@@ -109,6 +113,11 @@ impl Cluster {
         );
         self.world.run_for(50 * STEP);
         self.wait_until_idle();
+        // Each idle window has one retention check, which cancels out only in whole windows.
+        while end < self.world.age() {
+            end += IDLE_WINDOW;
+        }
+        self.world.run_for(end - self.world.age());
     }
 
     /// Moves the follower of each partition to the third broker.

@@ -29,7 +29,8 @@ pub enum Operation {
     TailRead,
     /// Batches that consumers read from the disk.
     BacklogRead,
-    /// Batches that a follower has missed.
+    /// Batches that a follower has missed. Each shard beyond the second counts as 32, because it
+    /// reconnects to both peers.
     CatchUp,
     /// Batches that move to another broker.
     Reassign,
@@ -125,6 +126,7 @@ impl Operation {
                 let cluster = filled(3, 3, 1);
                 cluster.isolate_last();
                 cluster.produce(1..1 + batches);
+                let units = units + 32 * shape.shards.saturating_sub(2);
                 cluster.count(units, |it| it.reconnect(1 + batches))
             }
             Self::Reassign => filled(3, 2, batches).count(units, |it| it.move_followers(batches)),
