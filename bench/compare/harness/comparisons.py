@@ -1,7 +1,7 @@
 """The published comparisons, and the procedure that measures one of them.
 
-The brokers of a comparison start once and run their load once as a warm-up. They then run it in turns while the others are idle.
-A JVM is therefore warmed up once instead of five times, and keeps its compiled code.
+The brokers of a comparison start once and run their load as a warm-up, Kafka until its JIT compiler is nearly idle. They then run it
+in turns while the others are idle. A JVM is therefore warmed up once instead of five times, and keeps its compiled code.
 """
 
 import argparse
@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from . import brokers, loads, proc
+from . import brokers, clients, loads, proc
 from .loads import FLUSH, KAFKA, MILLRACE
 
 ROUNDS = 5
@@ -31,9 +31,12 @@ IDLE_CORES, IDLE_INTERVAL_SECONDS, IDLE_TIMEOUT_SECONDS = 0.15, 0.2, 5
 
 SIZES = dataclasses.replace(loads.SHORT, seconds="4s", singles=6_000, turns=1)
 QUICK_SIZES = dataclasses.replace(loads.QUICK, seconds="1s", warm_seconds="300ms", singles=200)
-JVM_WARM_UP = "20s"
 
-# The `load` and `config` of a run, and either its `error` or its `figures` and `steal` fraction.
+# A JVM is warm when its JIT compiler uses at most this fraction of its CPU time, in two consecutive runs.
+MAX_COMPILER_FRACTION = 0.1
+MAX_WARM_UP_SECONDS_PER_JVM = 150
+
+# The `load` and `config` of a run, and either its `error` or its `figures` and its `steal` and `compiler` fractions.
 Run = dict[str, Any]
 
 
@@ -50,8 +53,8 @@ class Comparison:
 
     series: list[Series]
     sizes: loads.Sizes = SIZES
-    # The number of Kafka's warm-up runs. With 0, every run has a new broker, and Millrace is not warmed up either.
-    warm_ups: int = 1
+    # Whether every run has a new broker, without a warm-up.
+    is_cold: bool = False
     # A shorter load that replaces the measured one in the warm-up.
     warm_up_load: str | None = None
 
@@ -65,18 +68,17 @@ COMPARISONS = {
     "keyed-100": Comparison([Series("keyed-caching", MILLRACE), *_series("keyed-100", FLUSH)]),
     "keyed-fast": Comparison(_series("keyed-fast", FLUSH)),
     "keyed-1000": Comparison(_series("keyed-1000", FLUSH)),
-    # Three JVMs share the cores while they compile.
-    "keyed-replicated": Comparison(_series("keyed-replicated"), warm_ups=3),
+    "keyed-replicated": Comparison(_series("keyed-replicated")),
     "keyed-highest": Comparison(_series("keyed-highest"), dataclasses.replace(SIZES, seconds="2s"), warm_up_load="keyed-fast"),
     "backlog": Comparison(_series("backlog")),
     "produce-4": Comparison(_series("produce-4"), dataclasses.replace(SIZES, seconds="3s")),
     "single": Comparison(_series("single"), dataclasses.replace(SIZES, seconds="3s")),
     "read-back": Comparison(_series("read-back")),
     "singles": Comparison([Series("caching", MILLRACE), *_series("singles")]),
-    "commits": Comparison(_series("commits"), dataclasses.replace(SIZES, singles=400), warm_ups=5),
+    "commits": Comparison(_series("commits"), dataclasses.replace(SIZES, singles=400)),
     "queue": Comparison(_series("queue")),
     "queue-work": Comparison(_series("queue-work")),
-    "topics": Comparison(_series("topics"), warm_ups=0),
+    "topics": Comparison(_series("topics"), is_cold=True),
 }
 
 
@@ -86,7 +88,7 @@ def measure(comparison: Comparison, options: argparse.Namespace) -> list[Run]:
     rounds: list[list[Run]] = []
     with contextlib.ExitStack() as stack:
         warm = {}
-        for series in comparison.series if comparison.warm_ups else ():
+        for series in () if comparison.is_cold else comparison.series:
             warm[series] = stack.enter_context(_running(series, options))
             _warm_up(warm[series], series, comparison, options)
         for number in range(1 if options.quick else MAX_ROUNDS):
@@ -128,14 +130,18 @@ def _running(series: Series, options: argparse.Namespace) -> Iterator[Any]:
 
 
 def _warm_up(broker: Any, series: Series, comparison: Comparison, options: argparse.Namespace) -> None:
-    run = loads.LOADS[comparison.warm_up_load or series.load].run
-    if options.quick:
-        run(broker, options, QUICK_SIZES)
-    elif series.config == MILLRACE:
-        run(broker, options, dataclasses.replace(comparison.sizes, seconds="1s"))
-    else:
-        for _ in range(comparison.warm_ups):
-            run(broker, options, dataclasses.replace(comparison.sizes, seconds="1s", warm_seconds=JVM_WARM_UP))
+    series = series._replace(load=comparison.warm_up_load or series.load)
+    deadline = time.monotonic() + MAX_WARM_UP_SECONDS_PER_JVM * len(broker.pids)
+    loads.LOADS[series.load].run(broker, options, QUICK_SIZES if options.quick else dataclasses.replace(comparison.sizes, seconds="1s"))
+    if options.quick or series.config == MILLRACE:
+        return
+    # Repeats the whole run, because new connections and groups also invalidate compiled code.
+    warm_runs = 0
+    while warm_runs < 2 and time.monotonic() < deadline:
+        run = _run(broker, series, dataclasses.replace(comparison.sizes, is_repeat=True), options, label="warm-up")
+        if "error" in run:
+            raise clients.ClientFailed(run["error"])
+        warm_runs = warm_runs + 1 if run["compiler"] <= MAX_COMPILER_FRACTION else 0
 
 
 def _wait_until_idle(pids: list[int]) -> None:
@@ -151,15 +157,18 @@ def _wait_until_idle(pids: list[int]) -> None:
                 return
 
 
-def _run(broker: Any, series: Series, sizes: loads.Sizes, options: argparse.Namespace) -> Run:
+def _run(broker: Any, series: Series, sizes: loads.Sizes, options: argparse.Namespace, label: str = "run") -> Run:
     began, (_, stolen) = time.monotonic(), proc.machine_cpu_seconds()
     try:
+        cpu_before, compilers_before = sum(map(proc.cpu_seconds, broker.pids)), proc.compiler_cpu_seconds(broker.pids)
         figures = loads.LOADS[series.load].run(broker, options, sizes)
+        compiling = sum(used - compilers_before.get(thread, 0) for thread, used in proc.compiler_cpu_seconds(broker.pids).items())
+        compiler = compiling / (sum(map(proc.cpu_seconds, broker.pids)) - cpu_before or 1)
     except loads.FAILURES as error:
         print(f"  {series.load}, {series.config}: FAILED: {error}", file=sys.stderr)
         return series._asdict() | {"error": str(error)}
     seconds = time.monotonic() - began
     steal = (proc.machine_cpu_seconds()[1] - stolen) / seconds / (os.cpu_count() or 1)
-    print(f"  {series.load}, {series.config}: {seconds:.0f} s, {steal:.1%} steal time", file=sys.stderr)
+    print(f"  {series.load}, {series.config}: {label} of {seconds:.0f} s, {steal:.1%} steal time, {compiler:.0%} JIT compiler", file=sys.stderr)
     figures.pop("report", None)
-    return series._asdict() | {"figures": figures, "steal": steal}
+    return series._asdict() | {"figures": figures, "steal": steal, "compiler": compiler}

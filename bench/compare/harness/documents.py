@@ -5,7 +5,7 @@ import re
 import statistics
 import string
 
-from .comparisons import ROUNDS, Run, steal_time
+from .comparisons import MAX_COMPILER_FRACTION, ROUNDS, Run, steal_time
 from .loads import FLUSH, KAFKA, MILLRACE
 from .results import Setup
 from .table import number
@@ -39,8 +39,11 @@ class Measurements:
 
     def cell(self, load: str, config: str, template: str) -> str:
         """Returns the medians with their remarks."""
+        return self.with_remarks(self.medians(load, config, template), load, config)
+
+    def with_remarks(self, text: str, load: str, config: str) -> str:
         remarks = self.remarks(load, config)
-        return self.medians(load, config, template) + (f" ({remarks})" if remarks else "")
+        return f"{text} ({remarks})" if remarks else text
 
     def medians(self, load: str, config: str, template: str) -> str:
         """Fills the template with the medians of the successful runs, if most runs were successful."""
@@ -57,7 +60,7 @@ class Measurements:
         return template.format_map(medians)
 
     def remarks(self, load: str, config: str) -> str:
-        """Describes failed runs, and runs whose latencies reflect an overload."""
+        """Describes failed runs, and runs whose figures reflect an overload or a cold JVM."""
         runs, figures = self.series.get((load, config), []), self._figures(load, config)
         remarks = []
         if failed := len(runs) - len(figures):
@@ -66,6 +69,8 @@ class Measurements:
             remarks.append(f"saturated in {len(saturated)} of {len(runs)} runs, at {statistics.median(saturated):,.0f} records/s")
         elif load in KEYED_LOADS and figures and statistics.median(map(self._busy_fraction, figures)) >= CPU_BOUND_FRACTION:
             remarks.append("CPU-bound")
+        if figures and (compiler := statistics.median(run.get("compiler", 0) for run in runs if "figures" in run)) > MAX_COMPILER_FRACTION:
+            remarks.append(f"{compiler:.0%} JIT")
         return "; ".join(remarks)
 
     def steal(self) -> tuple[float, float]:
@@ -119,29 +124,32 @@ def _table(*rows: list[str]) -> str:
     return "\n".join("|" + "".join(f" {cell} |" if cell else " |" for cell in row) for row in (rows[0], ["---"] * len(rows[0]), *rows[1:]))
 
 
-def _side_by_side(measured: Measurements, *rows: tuple[str, str, str], heading: str = "measurement") -> str:
+def _side_by_side(measured: Measurements, *rows: tuple[str, str, str]) -> str:
     """Each row has a title, a load and a template."""
     cells = ([title, *(measured.cell(load, config, template) for config in (MILLRACE, KAFKA))] for title, load, template in rows)
-    return _table([heading, "Millrace", "Kafka"], *cells)
+    return _table(["measurement", "Millrace", "Kafka"], *cells)
 
 
 def _headline(setup: Setup, measured: Measurements) -> str:
-    keyed = f"{{cpu_s_per_gb}} s; {ACK} ms"
-    table = _side_by_side(
-        measured,
-        ("5,000 keyed records/s", "keyed-100", keyed),
-        ("20,000 keyed records/s", "keyed-fast", keyed),
-        ("2,000 keyed records/s, three replicas", "keyed-replicated", keyed),
-        ("One record at a time", "single", keyed),
-        ("Backlog on 1,000 partitions, cold caches: CPU time; throughput", "backlog", "{cpu_s_per_gb} s; {mb_s} MB/s"),
-        heading="Broker CPU time per GB; acknowledgement p50, p99",
-    )
+    rows = [["Load", "Broker", "CPU seconds per GB", "Acknowledgement p50, ms", "p99, ms"]]
+    for title, load in (
+        ("5,000 keyed records/s", "keyed-100"),
+        ("20,000 keyed records/s", "keyed-fast"),
+        ("2,000 keyed records/s, three replicas", "keyed-replicated"),
+        ("One record at a time", "single"),
+    ):
+        for name, config in (("Millrace", MILLRACE), ("Kafka", KAFKA)):
+            cells = [measured.medians(load, config, template) for template in ("{cpu_s_per_gb}", "{ack_p50_ms}", "{ack_p99_ms}")]
+            rows.append([title if config == MILLRACE else "", measured.with_remarks(name, load, config), *cells])
+    millrace, kafka = (measured.cell("backlog", config, "{mb_s} MB/s") for config in (MILLRACE, KAFKA))
     return f"""**Performance** compared with Apache Kafka {setup["kafka"]}, which by default does not wait for the disk.
 Records have 1 KiB, and keyed loads use 100 partitions.
 Figures are medians of {ROUNDS} runs of the {setup["build"]} at `{setup["commit"]}`, on {setup["cores"]} shared cores \
 with at most {measured.steal()[0]:.1%} median steal time ([method and all results](bench/RESULTS.md)):
 
-{table}"""
+{_table(*rows)}
+
+With cold caches, a consumer reads a backlog on 1,000 partitions at {millrace} from Millrace, and at {kafka} from Kafka."""
 
 
 def _method(setup: Setup, measured: Measurements) -> str:
@@ -160,9 +168,8 @@ def _keyed(measured: Measurements) -> str:
         caching = [("Millrace, `write.caching`", "keyed-caching", MILLRACE)] if load == "keyed-100" else []
         for name, source, config in (("Millrace", load, MILLRACE), *caching, ("Kafka", load, KAFKA), ("Kafka, flush", load, FLUSH)):
             if (source, config) in measured.series:
-                remarks = measured.remarks(source, config)
                 cells = [measured.medians(source, config, template) for template in ("{cpu_s_per_gb}", ACK, END_TO_END)]
-                rows.append([title if name == "Millrace" else "", f"{name} ({remarks})" if remarks else name, *cells])
+                rows.append([title if name == "Millrace" else "", measured.with_remarks(name, source, config), *cells])
     limits = _side_by_side(
         measured,
         ("highest rate with a p99 under 50 ms, records/s", "keyed-highest", "{highest_records_s}"),

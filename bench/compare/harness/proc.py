@@ -1,5 +1,6 @@
 """CPU time and memory of processes, and of the machine, from /proc."""
 
+import contextlib
 import os
 import pathlib
 import platform
@@ -13,6 +14,18 @@ def cpu_seconds(pid):
     stat = pathlib.Path(f"/proc/{pid}/stat").read_text()
     fields = stat.rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS
+
+
+def compiler_cpu_seconds(pids: list[int]) -> dict[int, float]:
+    """Returns the CPU time of each thread of the JIT compilers in these processes."""
+    found = {}
+    for path in (path for pid in pids for path in pathlib.Path(f"/proc/{pid}/task").glob("*/stat")):
+        # The thread may have exited.
+        with contextlib.suppress(OSError):
+            name, _, rest = path.read_text().rpartition(")")
+            if "CompilerThre" in name:
+                found[int(path.parent.name)] = sum(map(int, rest.split()[11:13])) / TICKS
+    return found
 
 
 def memory(pid):
