@@ -29,8 +29,7 @@ pub enum Operation {
     TailRead,
     /// Batches that consumers read from the disk.
     BacklogRead,
-    /// Batches that a follower has missed. Each shard beyond the second counts as 32, because it
-    /// reconnects to both peers.
+    /// Batches that a follower has missed.
     CatchUp,
     /// Batches that move to another broker.
     Reassign,
@@ -126,7 +125,6 @@ impl Operation {
                 let cluster = filled(3, 3, 1);
                 cluster.isolate_last();
                 cluster.produce(1..1 + batches);
-                let units = units + 32 * shape.shards.saturating_sub(2);
                 cluster.count(units, |it| it.reconnect(1 + batches))
             }
             Self::Reassign => filled(3, 2, batches).count(units, |it| it.move_followers(batches)),
