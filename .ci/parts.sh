@@ -23,10 +23,16 @@ part_source() {
     step 'minimum Rust' minimum_rust
 }
 
-# The README's build must compile without the features of the tests, and not contain the simulated runtime.
+features() { cargo tree --locked "$@" -e normal,build --prefix none --format '{p} features={f}' | sed 's/ (\*)$//' | sort -u; }
+
+# The README's builds must share their crates, compile without the features of the tests, and not contain the simulated runtime.
 shipped_features() {
     local tree
-    tree=$(cargo tree --locked --workspace -e normal,build --prefix none --format '{p} features={f}')
+    tree=$(features --workspace)
+    if features | grep -vxF "$tree"; then
+        echo "cargo build --workspace enables more features of these crates: add them to engine/broker/Cargo.toml" >&2
+        return 1
+    fi
     if grep -E 'features=.*\bsimulated\b' <<<"$tree"; then
         echo "cargo build --workspace must not enable the feature 'simulated'" >&2
         return 1
