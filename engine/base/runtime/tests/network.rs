@@ -1,6 +1,6 @@
 //! Tests delivery, loss and failure notification in the simulated network.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -138,6 +138,36 @@ fn silence_times_out_with_quic_but_not_with_tcp() {
         match transport {
             Transport::Quic => assert_eq!(observed, Err(ReadEnd::Lost(CloseReason::TimedOut))),
             Transport::Tcp => assert_eq!(observed.unwrap().unwrap(), "after"),
+        }
+    }
+}
+
+#[test]
+fn a_retransmitted_attempt_opens_at_most_one_connection() {
+    for transport in [Transport::Quic, Transport::Tcp] {
+        for (from, to, timeout, expected) in [
+            (CLIENT, SERVER, RUN_TIME, 1),
+            (SERVER, CLIENT, RUN_TIME, 1),
+            (CLIENT, SERVER, TIMEOUT, 0),
+        ] {
+            let (world, accepted) = (World::new(1), Rc::new(Cell::new(0)));
+            let counter = Rc::clone(&accepted);
+            world.start(SERVER, ShardId(0), async move {
+                let listener = listen(PORT, transport, None);
+                loop {
+                    listener.accept().await;
+                    counter.update(|it| it + 1);
+                }
+            });
+            world.cut(from, to);
+            world.start(CLIENT, ShardId(0), async move {
+                let attempt = async { drop(connect(call(transport)).await) };
+                futures_lite::future::or(attempt, sleep(timeout)).await;
+            });
+            world.run_for(TIMEOUT * 4);
+            world.heal_cut(from, to);
+            world.run_for(TIMEOUT);
+            assert_eq!(accepted.get(), expected, "{transport:?} from {from:?}");
         }
     }
 }

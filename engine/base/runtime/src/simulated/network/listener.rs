@@ -1,10 +1,10 @@
 //! Listening and connecting in the simulated network.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -214,11 +214,13 @@ pub async fn connect(call: Call) -> Result<Connection, ConnectError> {
     let port = FIRST_OWN_PORT + u16::try_from(shared().number() % 16_384).unwrap_or(0);
     let local_address = SocketAddr::new(address(site_id.process), port);
     let response = Rc::new(ReplySlot::default());
+    let is_accepted = Rc::new(Cell::new(false));
     loop {
         let request = Request {
             route,
             local_address,
             call: call.clone(),
+            is_accepted: Rc::downgrade(&is_accepted),
             response: Rc::clone(&response),
         };
         let shared = shared();
@@ -242,6 +244,8 @@ struct Request {
     route: OneWayRoute,
     local_address: SocketAddr,
     call: Call,
+    /// Shared by the retransmissions of one attempt, until the caller gives up.
+    is_accepted: Weak<Cell<bool>>,
     response: Rc<ReplySlot<Result<Connection, ConnectError>>>,
 }
 
@@ -251,12 +255,12 @@ impl Request {
             route,
             local_address,
             call,
+            is_accepted,
             response,
         } = self;
-        if Rc::strong_count(&response) == 1 {
-            // The caller has given up.
+        let Some(is_accepted) = is_accepted.upgrade().filter(|it| !it.get()) else {
             return;
-        }
+        };
         let transport = call.transport;
         let reply = |arrival: Box<dyn FnOnce(&Shared)>| {
             let route = route.back();
@@ -278,6 +282,7 @@ impl Request {
             }
             return;
         };
+        is_accepted.set(true);
         let caller = End {
             process: route.from,
             address: local_address,
