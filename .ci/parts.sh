@@ -200,10 +200,10 @@ build_simulator() {
 
 part_simulation() {
     local simulator=target/release/millrace-sim
-    # Planted faults and counters exist only in debug builds.
+    # Planted faults exist only in debug builds.
     step 'tests that take many histories' cargo test --locked --workspace --test simulators -- --ignored
-    step 'costs at all sizes' env MILLRACE_SWEEP=10000 cargo test --locked --workspace --test simulators sweep::
     step 'build of the simulator' build_simulator
+    step 'costs at all sizes' env MILLRACE_SWEEP=10000 cargo test "${optimized_simulator[@]}" sweep::
     step 'logs, 3,000 histories' "$simulator" --histories 3000
     step 'brokers, 50 histories of each load' env MILLRACE_BROKER_HISTORIES=50 cargo test "${optimized_simulator[@]}" broker_simulator::
     step 'damage, every cell' env MILLRACE_DAMAGE_STEP=1 cargo test "${optimized_simulator[@]}" damage::

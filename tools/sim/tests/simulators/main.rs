@@ -9,7 +9,6 @@ mod broker_simulator;
 mod catch_up;
 #[cfg(debug_assertions)]
 mod costs;
-#[cfg(debug_assertions)]
 mod counters;
 mod damage;
 mod device_writes;
@@ -21,7 +20,6 @@ mod planted_broker_faults;
 #[cfg(debug_assertions)]
 mod planted_faults;
 mod produce_timeouts;
-#[cfg(debug_assertions)]
 mod sweep;
 mod tiered_compaction;
 #[cfg(debug_assertions)]

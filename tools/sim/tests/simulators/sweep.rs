@@ -5,7 +5,6 @@
 
 use std::time::Instant;
 
-use millrace_engine::planted::{Planted, plant};
 use millrace_runtime::simulated::counts::Cost;
 use millrace_sim::brokers::sweep::{Operation, Shape};
 
@@ -137,7 +136,18 @@ sweeps! {
 }
 
 #[test]
+fn allocations_and_copies_are_counted_in_this_build() {
+    let measured = Operation::Produce.measure(BASE);
+    let per_batch = |cost| measured.counts[cost as usize] as usize / measured.units;
+    assert!(per_batch(Cost::Allocation) > 0);
+    assert!(per_batch(Cost::CopiedByte) >= BASE.record_len);
+}
+
+#[cfg(debug_assertions)]
+#[test]
 fn both_causes_of_slow_backlog_reads_are_detected() {
+    use millrace_engine::planted::{Planted, plant};
+
     let shape = |(partitions, shards)| Shape {
         partitions,
         shards,
