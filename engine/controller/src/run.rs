@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use millrace_model::{BrokerId, ErrorCode, Timestamp};
 use millrace_replication::Rejection;
 use millrace_replication::cluster::balancer::LoadReport;
@@ -103,8 +104,7 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             encoding: None,
             measuring: None,
             planning: None,
-            calls: Vec::new(),
-            port_probes: Vec::new(),
+            network: FuturesUnordered::new(),
         };
         let (mut claimed, mut reported) = (None, Condition::default());
         loop {
@@ -124,12 +124,12 @@ impl<J: MetadataLog, T: Time> Controller<J, T> {
             for mut call in network.calls {
                 call.timeout += Duration::from_millis(core.monitor.overload.grace_ms(time.now()));
                 let response = send_request(Rc::clone(&out), time.clone(), call);
-                work.calls.push(Box::pin(response));
+                work.network.push(Box::pin(response));
             }
             for broker in network.port_probes {
                 let out = Rc::clone(&out);
-                let probe = async move { (broker, out.is_gone(broker).await) };
-                work.port_probes.push(Box::pin(probe));
+                let probe = async move { Event::Probed(broker, out.is_gone(broker).await) };
+                work.network.push(Box::pin(probe));
             }
             let peers = network.peers;
             if !peers.is_empty() {
@@ -179,8 +179,8 @@ struct InFlight<'a, J> {
     encoding: Option<LocalFuture<'static, (Index, Bytes)>>,
     measuring: Option<LocalFuture<'a, Event>>,
     planning: Option<LocalFuture<'a, Event>>,
-    calls: Vec<LocalFuture<'static, (u64, Result<Bytes, Rejection>)>>,
-    port_probes: Vec<LocalFuture<'static, (BrokerId, bool)>>,
+    /// Calls and port probes. Every shard can have calls in flight, so only woken ones are polled.
+    network: FuturesUnordered<LocalFuture<'static, Event>>,
 }
 
 impl<J: MetadataLog> InFlight<'_, J> {
@@ -207,28 +207,11 @@ impl<J: MetadataLog> InFlight<'_, J> {
                 return Poll::Ready(event);
             }
         }
-        if let Some((id, result)) = take_first_ready(&mut self.calls, cx) {
-            return Poll::Ready(Event::CallCompleted(id, result));
-        }
-        if let Some((broker, is_closed)) = take_first_ready(&mut self.port_probes, cx) {
-            return Poll::Ready(Event::Probed(broker, is_closed));
-        }
-        Poll::Pending
-    }
-}
-
-/// Removes the first completed future from `futures` and returns its output.
-fn take_first_ready<T>(
-    futures: &mut Vec<LocalFuture<'static, T>>,
-    cx: &mut Context<'_>,
-) -> Option<T> {
-    for at in 0..futures.len() {
-        if let Poll::Ready(done) = futures[at].as_mut().poll(cx) {
-            drop(futures.swap_remove(at));
-            return Some(done);
+        match self.network.poll_next_unpin(cx) {
+            Poll::Ready(Some(event)) => Poll::Ready(event),
+            Poll::Ready(None) | Poll::Pending => Poll::Pending,
         }
     }
-    None
 }
 
 /// The result of a write, with the metadata log and the writes handed back.
@@ -291,11 +274,7 @@ async fn persist<J: MetadataLog>(mut metadata_log: J, writes: Vec<Write>) -> Wri
 }
 
 /// Sends a request to another controller, with a timeout.
-async fn send_request<T: Time>(
-    out: Rc<impl PeerTransport>,
-    time: T,
-    call: Call,
-) -> (u64, Result<Bytes, Rejection>) {
+async fn send_request<T: Time>(out: Rc<impl PeerTransport>, time: T, call: Call) -> Event {
     let Call {
         id,
         to,
@@ -307,7 +286,7 @@ async fn send_request<T: Time>(
         let message = format!("broker {to} did not answer in time");
         Err(Rejection::new(ErrorCode::RequestTimedOut, message))
     };
-    (id, or(out.call(to, request), timed_out).await)
+    Event::CallCompleted(id, or(out.call(to, request), timed_out).await)
 }
 
 /// Starts publishing the changes. If there are none, releases the waiting responses at once.
