@@ -22,8 +22,8 @@ pub(super) struct Partitions {
     slots: RefCell<HashMap<LogId, Slot>>,
     /// Removed partitions that are still referenced by a user or an opening task.
     removing: RefCell<HashSet<LogId>>,
-    /// Notified when a slot leaves [`Slot::Opening`].
-    changed: Notify,
+    /// The tasks that wait for each opening or removal. Its end removes the entry.
+    waiters: RefCell<HashMap<LogId, Rc<Notify>>>,
 }
 
 enum Slot {
@@ -79,25 +79,31 @@ impl Partitions {
             slots.insert(id, slot);
         }
         drop(slots);
-        self.changed.notify();
+        self.wake_waiters_of(id);
         is_expected
     }
 
     /// Waits until `id` is neither being opened nor being removed, or `gives_up` returns true.
     pub(super) async fn opened_or_removed(&self, id: LogId, gives_up: impl Fn() -> bool) {
         loop {
-            let changed = self.changed.notified();
             let is_opening = matches!(self.slots.borrow().get(&id), Some(Slot::Opening));
             if !is_opening && !self.removing.borrow().contains(&id) || gives_up() {
                 return;
             }
-            changed.await;
+            let changed = Rc::clone(self.waiters.borrow_mut().entry(id).or_default());
+            changed.notified().await;
         }
     }
 
     /// Makes the callers of [`Self::opened_or_removed`] check their condition again.
     pub(super) fn wake_waiters(&self) {
-        self.changed.notify();
+        self.waiters.borrow().values().for_each(|it| it.notify());
+    }
+
+    fn wake_waiters_of(&self, id: LogId) {
+        if let Some(changed) = self.waiters.borrow_mut().remove(&id) {
+            changed.notify();
+        }
     }
 
     /// Returns the partition if it is open.
@@ -170,7 +176,6 @@ impl Partitions {
         for partition in &ended {
             partition.end(reason);
         }
-        self.changed.notify();
         ended
     }
 
@@ -182,7 +187,7 @@ impl Partitions {
     /// Records that a removed partition has no more users and its files are gone.
     pub(super) fn finish_removal(&self, id: LogId) {
         self.removing.borrow_mut().remove(&id);
-        self.changed.notify();
+        self.wake_waiters_of(id);
     }
 
     /// Closes a partition if it is unused. Returns whether it was closed.
