@@ -10,7 +10,7 @@
 //! leadership may still be handed over.
 //! **Invariant:** a failover to a follower that has stayed up sends no request.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -70,9 +70,11 @@ struct Election {
     epoch: LeaderEpoch,
     elected_at: Timestamp,
     /// The time of the first comparison, after the candidate's own logs were recovered.
-    started_at: Cell<Option<Instant>>,
+    started_at: OnceCell<Instant>,
     /// The replicas that the last round waited for.
     awaited: RefCell<Vec<BrokerId>>,
+    /// When to ask them again. The elections of other partitions do not shorten this backoff.
+    retry_at: Cell<Option<Instant>>,
     /// Replicas whose further records turned out to be unusable.
     excluded: RefCell<Vec<BrokerId>>,
     /// Whether the log start offsets of the other replicas have been adopted.
@@ -124,8 +126,9 @@ impl Candidates {
             let election = Election {
                 epoch: state.leader_epoch,
                 elected_at: clock::timestamp(),
-                started_at: Cell::new(None),
+                started_at: OnceCell::new(),
                 awaited: RefCell::default(),
+                retry_at: Cell::new(None),
                 excluded: RefCell::default(),
                 has_starts: Cell::new(false),
             };
@@ -170,14 +173,17 @@ async fn run(shard: Rc<Shard>) {
             continue;
         }
         let started_at = now();
-        round(&shard).await;
+        round(&shard, started_at).await;
         sleep(pause.max(elapsed(started_at)).min(MAX_BACKOFF)).await;
         pause = join::now_or_never(changed).map_or(MAX_BACKOFF.min(pause * 2), |()| MIN_PAUSE);
     }
 }
 
-async fn round(shard: &Rc<Shard>) {
-    let elected = shard.candidates.elected.borrow().clone();
+async fn round(shard: &Rc<Shard>, started_at: Instant) {
+    let elected: Vec<_> = (shard.candidates.elected.borrow().iter())
+        .filter(|(_, election)| election.retry_at.get() <= Some(started_at))
+        .map(|(log, election)| (*log, Rc::clone(election)))
+        .collect();
     let (mut ready, mut requests) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     let prepare = |(log, election): (LogId, Rc<Election>)| {
         let cluster = shard.metadata.cluster();
@@ -311,10 +317,10 @@ fn decide(
             (false, true) => ELIGIBLE_WAIT,
             (false, false) => SHORT_WAIT,
         };
-        election.started_at.update(|it| it.or(Some(now())));
-        if election.started_at.get().map(elapsed)
-            < Some(max_wait(shard, log, &state, &awaited, wait))
-        {
+        let now = now();
+        let waited = now - *election.started_at.get_or_init(|| now);
+        if waited < max_wait(shard, log, &state, &awaited, wait) {
+            election.retry_at.set(Some(now + waited.min(MAX_BACKOFF)));
             election.awaited.replace(awaited);
             return;
         }
