@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use millrace_runtime::simulated::counts::Cost;
-use millrace_sim::brokers::sweep::{Operation, Shape};
+use millrace_sim::brokers::sweep::{Measurement, Operation, Shape};
 
 use Dimension::{Clients, Members, Partitions, RecordLen, Shards};
 
@@ -16,6 +16,7 @@ const BASE: Shape = Shape {
     shards: 2,
     clients: 1,
     record_len: 4_000,
+    journal: "auto",
 };
 
 /// The factor by which a cost per unit of work may rise from one size to the next.
@@ -78,22 +79,43 @@ fn slack(operation: Operation, cost: Cost) -> f64 {
     }
 }
 
+fn per_unit(measured: &Measurement) -> [f64; Cost::ALL.len()] {
+    measured.counts.map(|it| it as f64 / measured.units as f64)
+}
+
+fn measure(operation: Operation, shape: Shape) -> Measurement {
+    let started_at = Instant::now();
+    let measured = operation.measure(shape);
+    let (duration, wall_time) = (measured.duration, started_at.elapsed());
+    let costs = per_unit(&measured);
+    eprintln!("{operation:?} {shape:?} {duration:.1?} (real {wall_time:.1?})\n  {costs:8.1?}");
+    measured
+}
+
 /// Describes each cost that grows faster than the work from one shape to the next.
 fn superlinear_costs(operation: Operation, shapes: impl IntoIterator<Item = Shape>) -> Vec<String> {
-    let (mut findings, mut before) = (Vec::new(), [f64::INFINITY; Cost::ALL.len()]);
-    for shape in shapes {
-        let started_at = Instant::now();
-        let measured = operation.measure(shape);
-        let units = measured.units as f64;
-        let costs = measured.counts.map(|it| it as f64 / units);
-        let (duration, wall_time) = (measured.duration, started_at.elapsed());
-        eprintln!("{operation:?} {shape:?} {duration:.1?} (real {wall_time:.1?})\n  {costs:8.1?}");
-        for ((cost, now), before) in Cost::ALL.into_iter().zip(costs).zip(before) {
-            if now > MAX_GROWTH * before + slack(operation, cost) * (1.0 + FIXED_UNITS / units) {
+    let runs = Vec::from_iter(shapes.into_iter().map(|it| (it, measure(operation, it))));
+    let mut findings = Vec::new();
+    for ((smaller, previous), (shape, measured)) in runs.iter().zip(&runs[1..]) {
+        // The journal starts after a second of load, so a larger size can have its costs as well.
+        let journaled = match measured.has_journal && !previous.has_journal {
+            true => &measure(
+                operation,
+                Shape {
+                    journal: "on",
+                    ..*smaller
+                },
+            ),
+            false => previous,
+        };
+        for cost in Cost::ALL {
+            let of = |it| per_unit(it)[cost as usize];
+            let (before, now) = (of(previous).max(of(journaled)), of(measured));
+            let slack = slack(operation, cost) * (1.0 + FIXED_UNITS / measured.units as f64);
+            if now > MAX_GROWTH * before + slack {
                 findings.push(format!("{cost:?}: {before:.1} to {now:.1} at {shape:?}"));
             }
         }
-        before = costs;
     }
     findings
 }

@@ -31,8 +31,7 @@ const STEP: Duration = Duration::from_millis(100);
 const IDLE_WINDOW: Duration = Duration::from_secs(2);
 
 /// Little memory keeps the journal files small. Leaders stay where they are.
-const SETTINGS: &str = "journal = \"auto\"\nshard.memory.bytes = \"16MiB\"\n\
-    auto.leader.rebalance.enable = false";
+const SETTINGS: &str = "shard.memory.bytes = \"16MiB\"\nauto.leader.rebalance.enable = false";
 
 pub(super) struct Cluster {
     world: World,
@@ -45,7 +44,8 @@ impl Cluster {
     /// Starts brokers with additional settings in TOML.
     pub(super) fn start(brokers: u32, shape: Shape, settings: &str) -> Self {
         let shards = u8::try_from(shape.shards).expect("the shard count is valid");
-        let machines = machines(SEED, brokers, shards, &format!("{SETTINGS}\n{settings}"));
+        let settings = format!("journal = {:?}\n{SETTINGS}\n{settings}", shape.journal);
+        let machines = machines(SEED, brokers, shards, &settings);
         let client = Client::new("sweep", &machines, 1);
         let cluster = Self {
             world: World::new(SEED),
@@ -61,11 +61,13 @@ impl Cluster {
 
     /// Counts the brokers' work for `operation`, less what they do in as much idle time.
     pub(super) fn count(&self, units: usize, operation: impl FnOnce(&Self)) -> Measurement {
+        let had_journal = self.has_journal();
         self.wait_until_idle();
         let started_at = self.world.age();
         counts::start(CLIENT);
         operation(self);
         let (mut counts, duration) = (counts::stop(), self.world.age() - started_at);
+        let has_journal = had_journal || self.has_journal();
         self.wait_until_idle();
         let idle_time = duration.clamp(STEP, IDLE_WINDOW);
         counts::start(CLIENT);
@@ -78,7 +80,13 @@ impl Cluster {
             counts,
             units,
             duration,
+            has_journal,
         }
+    }
+
+    fn has_journal(&self) -> bool {
+        let has_files = |it: &Rc<Machine>| !it.disk().files(Path::new("/data/journal")).is_empty();
+        self.machines.iter().any(has_files)
     }
 
     pub(super) fn create_topic(&self, replicas: i16) {

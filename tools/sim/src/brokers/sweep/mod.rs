@@ -62,6 +62,8 @@ pub struct Shape {
     pub clients: usize,
     /// The size of the only record of each batch.
     pub record_len: usize,
+    /// The value of the setting `journal`.
+    pub journal: &'static str,
 }
 
 /// The cost of an operation.
@@ -73,6 +75,8 @@ pub struct Measurement {
     pub units: usize,
     /// The virtual time that the operation took.
     pub duration: Duration,
+    /// Whether a broker had a journal before or after the operation.
+    pub has_journal: bool,
 }
 
 impl Shape {
