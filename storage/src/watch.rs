@@ -58,6 +58,7 @@ pub(crate) async fn either(first: impl Future<Output = ()>, second: impl Future<
 pub(crate) struct Watch {
     version: Cell<u64>,
     next_waiter: Cell<u64>,
+    /// Sorted by the waiter's number.
     waiting: RefCell<Vec<(u64, Waker)>>,
     observer: OnceCell<Box<dyn Fn()>>,
 }
@@ -83,12 +84,10 @@ impl Watch {
 
     /// Resolves at the first [`Watch::notify`] after this call.
     pub(crate) fn changed(self: &Rc<Self>) -> Changed {
-        let waiter = self.next_waiter.get();
-        self.next_waiter.set(waiter + 1);
         Changed {
             watch: Rc::clone(self),
             seen_version: self.version.get(),
-            waiter,
+            waiter: None,
         }
     }
 }
@@ -97,7 +96,13 @@ impl Watch {
 pub(crate) struct Changed {
     watch: Rc<Watch>,
     seen_version: u64,
-    waiter: u64,
+    waiter: Option<u64>,
+}
+
+impl Changed {
+    fn position_in(&self, waiting: &[(u64, Waker)]) -> Option<usize> {
+        waiting.binary_search_by_key(&self.waiter?, |it| it.0).ok()
+    }
 }
 
 impl Future for Changed {
@@ -107,13 +112,15 @@ impl Future for Changed {
         if self.watch.version.get() != self.seen_version {
             return Poll::Ready(());
         }
-        let mut waiting = self.watch.waiting.borrow_mut();
-        match waiting
-            .iter_mut()
-            .find(|(waiter, _)| *waiter == self.waiter)
-        {
-            Some((_, waker)) => waker.clone_from(cx.waker()),
-            None => waiting.push((self.waiter, cx.waker().clone())),
+        let this = self.get_mut();
+        let mut waiting = this.watch.waiting.borrow_mut();
+        if let Some(at) = this.position_in(&waiting) {
+            waiting[at].1.clone_from(cx.waker());
+        } else {
+            let waiter = this.watch.next_waiter.get();
+            this.watch.next_waiter.set(waiter + 1);
+            this.waiter = Some(waiter);
+            waiting.push((waiter, cx.waker().clone()));
         }
         Poll::Pending
     }
@@ -121,10 +128,10 @@ impl Future for Changed {
 
 impl Drop for Changed {
     fn drop(&mut self) {
-        self.watch
-            .waiting
-            .borrow_mut()
-            .retain(|(waiter, _)| *waiter != self.waiter);
+        let mut waiting = self.watch.waiting.borrow_mut();
+        if let Some(at) = self.position_in(&waiting) {
+            waiting.remove(at);
+        }
     }
 }
 
@@ -191,6 +198,25 @@ mod tests {
         }
         tasks.run_until_stalled();
         assert_eq!(done.get(), 10);
+    }
+
+    #[test]
+    fn a_waiter_has_one_entry_whatever_the_order_of_polls() {
+        let (watch, mut cx) = (
+            Rc::new(Watch::default()),
+            Context::from_waker(Waker::noop()),
+        );
+        let mut notified = watch.changed();
+        assert!(Pin::new(&mut notified).poll(&mut cx).is_pending());
+        watch.notify();
+        let mut waiters = Vec::from_iter((0..4).map(|_| watch.changed()));
+        for at in [3, 0, 2, 1, 0, 3] {
+            assert!(Pin::new(&mut waiters[at]).poll(&mut cx).is_pending());
+        }
+        drop(notified);
+        while waiters.pop().is_some() {
+            assert_eq!(watch.waiting.borrow().len(), waiters.len());
+        }
     }
 
     #[test]
