@@ -34,7 +34,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// How long it waits for an eligible one if the others are behind or ahead.
 const ELIGIBLE_WAIT: Duration = Duration::from_secs(30);
 
-/// The bounds of the pause between rounds, which doubles while nothing changes.
+/// The bounds of the pause between rounds, which doubles while nothing changes. The upper one also
+/// limits the backoff of each election.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
@@ -73,8 +74,10 @@ struct Election {
     started_at: OnceCell<Instant>,
     /// The replicas that the last round waited for.
     awaited: RefCell<Vec<BrokerId>>,
-    /// When to ask them again. The elections of other partitions do not shorten this backoff.
+    /// When to compare again. The elections of other partitions do not shorten this backoff.
     retry_at: Cell<Option<Instant>>,
+    /// Whether its next step waits for one of the running steps, which ends the backoff.
+    is_queued: Cell<bool>,
     /// Replicas whose further records turned out to be unusable.
     excluded: RefCell<Vec<BrokerId>>,
     /// Whether the log start offsets of the other replicas have been adopted.
@@ -129,6 +132,7 @@ impl Candidates {
                 started_at: OnceCell::new(),
                 awaited: RefCell::default(),
                 retry_at: Cell::new(None),
+                is_queued: Cell::new(false),
                 excluded: RefCell::default(),
                 has_starts: Cell::new(false),
             };
@@ -154,6 +158,20 @@ impl Candidates {
         self.elected.borrow().iter().filter_map(describe).collect()
     }
 
+    /// Returns the elections that are due before the next round, and the queued ones that can start.
+    fn take_due(&self, next_round: Instant) -> Vec<(LogId, Rc<Election>)> {
+        let (mut due, mut steps) = (Vec::new(), self.catching_up.borrow().len());
+        for (log, election) in self.elected.borrow().iter() {
+            let can_start = election.is_queued.get() && steps < MAX_CATCHING_UP;
+            if can_start || election.retry_at.get() <= Some(next_round) {
+                steps += usize::from(election.is_queued.take());
+                election.retry_at.set(None);
+                due.push((*log, Rc::clone(election)));
+            }
+        }
+        due
+    }
+
     fn with<T>(&self, log: LogId, action: impl FnOnce(&mut Unverified) -> T) -> Option<T> {
         self.unverified.borrow_mut().get_mut(&log).map(action)
     }
@@ -173,17 +191,13 @@ async fn run(shard: Rc<Shard>) {
             continue;
         }
         let started_at = now();
-        round(&shard, started_at).await;
+        round(&shard, this.take_due(started_at + pause)).await;
         sleep(pause.max(elapsed(started_at)).min(MAX_BACKOFF)).await;
         pause = join::now_or_never(changed).map_or(MAX_BACKOFF.min(pause * 2), |()| MIN_PAUSE);
     }
 }
 
-async fn round(shard: &Rc<Shard>, started_at: Instant) {
-    let elected: Vec<_> = (shard.candidates.elected.borrow().iter())
-        .filter(|(_, election)| election.retry_at.get() <= Some(started_at))
-        .map(|(log, election)| (*log, Rc::clone(election)))
-        .collect();
+async fn round(shard: &Rc<Shard>, elected: Vec<(LogId, Rc<Election>)>) {
     let (mut ready, mut requests) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     let prepare = |(log, election): (LogId, Rc<Election>)| {
         let cluster = shard.metadata.cluster();
@@ -327,7 +341,7 @@ fn decide(
     }
     if let Some(plan) = plan {
         election.awaited.take();
-        return before_next_round(shard, log, async move |shard| {
+        return before_next_round(shard, log, election, async move |shard, election| {
             match catch_up::run(shard, &plan, &state).await {
                 Outcome::CompareAgain => {}
                 Outcome::HandedOver => {
@@ -345,7 +359,7 @@ fn decide(
             .flat_map(|it| it.later_starts(shard, local_logs)),
     );
     if !starts.is_empty() && !election.has_starts.get() {
-        return before_next_round(shard, log, async move |shard| {
+        return before_next_round(shard, log, election, async move |shard, election| {
             catch_up::advance_starts(shard, starts).await;
             election.has_starts.set(true);
         });
@@ -363,16 +377,23 @@ fn decide(
 }
 
 /// Runs `step` before the partition is compared again, unless too many steps are running.
-fn before_next_round(shard: &Rc<Shard>, log: LogId, step: impl AsyncFnOnce(&Shard) + 'static) {
+fn before_next_round(
+    shard: &Rc<Shard>,
+    log: LogId,
+    election: Rc<Election>,
+    step: impl AsyncFnOnce(&Shard, &Election) + 'static,
+) {
     let mut catching_up = shard.candidates.catching_up.borrow_mut();
     if catching_up.len() >= MAX_CATCHING_UP {
+        election.is_queued.set(true);
+        election.retry_at.set(Some(now() + MAX_BACKOFF));
         return;
     }
     catching_up.insert(log);
     drop(catching_up);
     let shard = Rc::clone(shard);
     tasks::catch_up_detached(async move {
-        step(&shard).await;
+        step(&shard, &election).await;
         shard.candidates.catching_up.borrow_mut().remove(&log);
         shard.candidates.changed.notify();
     });
