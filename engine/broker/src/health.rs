@@ -23,11 +23,12 @@ pub(crate) struct Readiness {
 ///
 /// # Errors
 /// The connection fails, the request times out, or the response is not HTTP.
-pub(crate) fn fetch_readiness(pages: SocketAddr) -> io::Result<Readiness> {
-    let mut stream = TcpStream::connect_timeout(&pages, RESPONSE_TIMEOUT)?;
+pub(crate) fn fetch_readiness(http_address: SocketAddr) -> io::Result<Readiness> {
+    let mut stream = TcpStream::connect_timeout(&http_address, RESPONSE_TIMEOUT)?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
-    let request = format!("GET /readyz HTTP/1.1\r\nHost: {pages}\r\nConnection: close\r\n\r\n");
+    let request =
+        format!("GET /readyz HTTP/1.1\r\nHost: {http_address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut response = Vec::new();
     stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;

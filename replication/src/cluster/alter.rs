@@ -11,7 +11,7 @@
 use millrace_model::{BrokerEpoch, BrokerId, ErrorCode, LogId};
 
 use super::elect::ElectionPolicy;
-use super::partition::{once, without};
+use super::partition::{check_distinct, without};
 use super::{
     AlterPartition, Applied, Changed, Cluster, CommandResult, LeaderRecovery, Partition,
     PartitionOutcome, Resignation, WITHDRAWN_PROPOSALS, reject,
@@ -135,7 +135,7 @@ impl Cluster {
         let partition = self.partition(log).cloned();
         let is_leader = partition
             .as_ref()
-            .is_some_and(|now| now.leader == Some(broker));
+            .is_some_and(|current| current.leader == Some(broker));
         let code = match is_leader {
             true => ErrorCode::None,
             false => ErrorCode::NewLeaderElected,
@@ -188,7 +188,7 @@ impl Cluster {
         let are_replicas = members
             .iter()
             .all(|member| partition.replicas.contains(member));
-        if once(&members).is_err() || !are_replicas || !members.contains(&broker) {
+        if check_distinct(&members).is_err() || !are_replicas || !members.contains(&broker) {
             return Err(ErrorCode::InvalidRequest);
         }
         if alter.recovery == LeaderRecovery::Recovering
@@ -197,13 +197,13 @@ impl Cluster {
             return Err(ErrorCode::InvalidRequest);
         }
         for member in &alter.in_sync {
-            let is_in = partition.in_sync.contains(&member.broker);
+            let is_in_sync = partition.in_sync.contains(&member.broker);
             let broker_epoch = self.broker(member.broker).map(|broker| broker.epoch);
             // A broker that is shutting down may stay in the set but may not join it.
-            let may_be = is_in || self.is_active(member.broker);
-            let may_be = may_be && !self.is_offline(alter.log, member.broker);
-            let may_be = may_be || is_planted(Planted::FencedInSync);
-            if broker_epoch != Some(member.epoch) || !may_be {
+            let is_allowed = is_in_sync || self.is_active(member.broker);
+            let is_allowed = is_allowed && !self.is_offline(alter.log, member.broker);
+            let is_allowed = is_allowed || is_planted(Planted::FencedInSync);
+            if broker_epoch != Some(member.epoch) || !is_allowed {
                 return Err(ErrorCode::IneligibleReplica);
             }
         }

@@ -60,14 +60,14 @@ impl Cluster {
         owner: &NamedOwner,
         changes: &[ConfigChange],
     ) -> Result<Applied, Rejection> {
-        let present = self.named_configs(owner);
-        let merged = merge(present, changes);
-        self.check_overrides(present, &merged)?;
-        if merged == present {
+        let current = self.named_configs(owner);
+        let merged = merge(current, changes);
+        self.check_overrides(current, &merged)?;
+        if merged == current {
             return Ok(Applied::done(Vec::new()));
         }
         check_owner(owner)?;
-        if present.is_empty() && self.named_configs.len() >= MAX_NAMED_OWNERS {
+        if current.is_empty() && self.named_configs.len() >= MAX_NAMED_OWNERS {
             return reject(
                 ErrorCode::PolicyViolation,
                 format!(
@@ -104,9 +104,9 @@ impl Cluster {
     /// records that are acknowledged under the new value.
     fn clear_eligible(&mut self, topics: &[TopicId], before: &Self) -> Vec<Changed> {
         let minimum = |cluster: &Self, id| cluster.topic(id).map(|it| cluster.min_in_sync(it));
-        let moved = topics.iter();
-        let moved = moved.filter(|id| minimum(before, **id) != minimum(self, **id));
-        let logs: Vec<_> = moved
+        let affected = topics.iter();
+        let affected = affected.filter(|id| minimum(before, **id) != minimum(self, **id));
+        let logs: Vec<_> = affected
             .flat_map(|id| self.topics[id].logs())
             .filter(|(_, partition)| !partition.eligible.is_empty())
             .map(|(log, partition)| (log, partition.clone()))
@@ -170,8 +170,8 @@ impl Cluster {
         }
         let change = |(name, value)| ConfigChange { name, value };
         let changes: Vec<_> = changes.into_iter().map(change).collect();
-        let present = self.named_configs(&owner);
-        self.check_overrides(present, &merge(present, &changes))?;
+        let current = self.named_configs(&owner);
+        self.check_overrides(current, &merge(current, &changes))?;
         Ok(Command::AlterNamedConfigs { owner, changes })
     }
 }
@@ -242,9 +242,9 @@ fn unregistered<T>(id: BrokerId) -> Result<T, Rejection> {
     )
 }
 
-fn merge(present: &[Override], changes: &[ConfigChange]) -> Vec<Override> {
+fn merge(current: &[Override], changes: &[ConfigChange]) -> Vec<Override> {
     let pair = |entry: &Override| (entry.name.clone(), entry.value.clone());
-    let mut merged: BTreeMap<String, String> = present.iter().map(pair).collect();
+    let mut merged: BTreeMap<String, String> = current.iter().map(pair).collect();
     for ConfigChange { name, value } in changes {
         match value {
             Some(value) => merged.insert(name.clone(), value.clone()),

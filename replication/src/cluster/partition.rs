@@ -119,9 +119,9 @@ impl Partition {
         if self.replicas.is_empty() || self.replicas.len() > MAX_REPLICAS {
             return Err(PartitionFault::Replicas);
         }
-        once(&self.replicas).map_err(|_| PartitionFault::Replicas)?;
+        check_distinct(&self.replicas).map_err(|_| PartitionFault::Replicas)?;
         for list in [&self.in_sync, &self.eligible, &self.adding, &self.removing] {
-            once(list)?;
+            check_distinct(list)?;
             match list.iter().find(|broker| !self.replicas.contains(broker)) {
                 Some(broker) => return Err(PartitionFault::NoReplica(*broker)),
                 None => continue,
@@ -143,7 +143,7 @@ impl Partition {
 }
 
 /// Checks that the list has no duplicates.
-pub(super) fn once(list: &[BrokerId]) -> Result<(), PartitionFault> {
+pub(super) fn check_distinct(list: &[BrokerId]) -> Result<(), PartitionFault> {
     for (at, broker) in list.iter().enumerate() {
         if list[..at].contains(broker) {
             return Err(PartitionFault::Duplicate(*broker));

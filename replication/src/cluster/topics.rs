@@ -6,7 +6,7 @@ use millrace_model::{
     BrokerId, ErrorCode, LeaderEpoch, LogId, PartitionId, TopicId, TopicName, is_internal_topic,
 };
 
-use super::partition::once;
+use super::partition::check_distinct;
 use super::{Applied, Changed, Cluster, ClusterTopic, MAX_REPLICAS, NewTopic, Partition, reject};
 use crate::metadata::{Override, Rejection, Topic};
 
@@ -178,7 +178,8 @@ impl Cluster {
 
     /// Checks that these brokers can be a partition's replicas.
     pub(super) fn check_replicas(&self, replicas: &[BrokerId]) -> Result<(), Rejection> {
-        if replicas.is_empty() || replicas.len() > MAX_REPLICAS || once(replicas).is_err() {
+        if replicas.is_empty() || replicas.len() > MAX_REPLICAS || check_distinct(replicas).is_err()
+        {
             return reject(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(

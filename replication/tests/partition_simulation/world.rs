@@ -18,7 +18,7 @@ use super::network::{Address, CONTROLLER, Network, NetworkConditions, QUIET};
 use super::node::{Node, PendingBatch};
 
 /// The duration of the fault phase.
-const CHAOS_MS: i64 = 5_000;
+const FAULT_PHASE_MS: i64 = 5_000;
 
 /// The time allowed for recovery after the last fault.
 const HEAL_MS: i64 = 4_000;
@@ -190,14 +190,14 @@ impl World {
         world.schedule_after(20, Event::Produce);
         world.schedule_after(25, Event::Consume);
         world.schedule_after(300, Event::Fault);
-        world.schedule_after(CHAOS_MS, Event::Heal);
+        world.schedule_after(FAULT_PHASE_MS, Event::Heal);
         world
     }
 
     /// Runs to the end.
     pub(crate) fn run(&mut self) -> Result<Report, Violation> {
         while let Some((&(at, sequence), _)) = self.events.first_key_value() {
-            if at > CHAOS_MS + HEAL_MS {
+            if at > FAULT_PHASE_MS + HEAL_MS {
                 break;
             }
             let event = self
@@ -757,7 +757,7 @@ impl World {
     // Clients.
 
     /// Returns one of the brokers that consider themselves leader.
-    fn a_leader(&mut self) -> Option<u32> {
+    fn pick_leader(&mut self) -> Option<u32> {
         let now = self.now;
         let is_leader = |node: &&Node| {
             let replica = node.replica.as_ref();
@@ -773,12 +773,12 @@ impl World {
     }
 
     fn produce(&mut self) -> CheckResult {
-        if self.now > CHAOS_MS + HEAL_MS - QUIET_MS {
+        if self.now > FAULT_PHASE_MS + HEAL_MS - QUIET_MS {
             return Ok(());
         }
         let wait = self.random.i64(2..=16);
         self.schedule_after(wait, Event::Produce);
-        let Some(id) = self.a_leader() else {
+        let Some(id) = self.pick_leader() else {
             return Ok(());
         };
         let acks = match self.random.u32(0..10) {
@@ -817,7 +817,7 @@ impl World {
 
     fn consume(&mut self) -> CheckResult {
         self.schedule_after(12, Event::Consume);
-        let Some(id) = self.a_leader() else {
+        let Some(id) = self.pick_leader() else {
             return Ok(());
         };
         let node = &self.nodes[id as usize];
@@ -841,7 +841,7 @@ impl World {
     // Faults.
 
     fn fault(&mut self) -> CheckResult {
-        if self.now >= CHAOS_MS - 200 {
+        if self.now >= FAULT_PHASE_MS - 200 {
             return Ok(());
         }
         let wait = self.random.i64(20..350);
@@ -930,7 +930,7 @@ impl World {
     }
 
     fn delete_records(&mut self) -> CheckResult {
-        let Some(id) = self.a_leader() else {
+        let Some(id) = self.pick_leader() else {
             return Ok(());
         };
         let node = &mut self.nodes[id as usize];

@@ -79,7 +79,9 @@ impl<D: Disk> Log<D> {
     fn min_frame_len(&self, block: &BlockRange, offset: Offset) -> usize {
         let cursor_frame_len = self.shared.cursors.borrow().frame_len(block, offset);
         let mean_record = || {
-            let end = self.behind(block).filter(|_| offset == block.span.base)?;
+            let end = self
+                .offset_after(block)
+                .filter(|_| offset == block.span.base)?;
             let len = block
                 .len()
                 .checked_div(end.0.checked_sub(offset.0)? as usize)?;

@@ -100,7 +100,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the first offset after these blocks.
-    pub(super) fn behind(&self, block_range: &BlockRange) -> Option<Offset> {
+    pub(super) fn offset_after(&self, block_range: &BlockRange) -> Option<Offset> {
         let state = self.shared.state.borrow();
         let segment = state.segment(block_range.key.segment.base)?;
         let next = segment
@@ -176,7 +176,7 @@ impl<D: Disk> Log<D> {
             .read_partial(&file, at.0, span.end.block_ceil().since(at))
             .await?;
         let runs = self.check_blocks(page.as_ref(), at, span);
-        if runs.is_err() && self.was_cut(block_range.key.segment).await {
+        if runs.is_err() && self.was_truncated(block_range.key.segment).await {
             return Ok(None);
         }
         let runs = runs.map_err(|(position, stop)| match &error {
@@ -233,7 +233,7 @@ impl<D: Disk> Log<D> {
 
     /// Whether a truncation changed the segment's file during the read, which explains an apparent
     /// corruption. Waits for a truncation in progress.
-    async fn was_cut(&self, key: SegmentKey) -> bool {
+    async fn was_truncated(&self, key: SegmentKey) -> bool {
         while self.shared.state.borrow().is_truncation_pending() {
             self.changed().await;
         }

@@ -52,7 +52,7 @@ impl<D: Disk> Log<D> {
                 spawner(Box::pin(load));
             }
             ahead += block_range.len();
-            let Some(next_offset) = self.behind(&block_range) else {
+            let Some(next_offset) = self.offset_after(&block_range) else {
                 return;
             };
             next = next_offset;

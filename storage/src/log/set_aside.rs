@@ -212,7 +212,7 @@ impl<D: Disk> Log<D> {
                 Err(ReadError::Disk(error)) if !error.is_not_found() => return Err(error),
                 runs => runs.unwrap_or_default(),
             };
-            let next_block = || self.behind(&self.block_range(next)?);
+            let next_block = || self.offset_after(&self.block_range(next)?);
             let next_segment = || Some(self.shared.state.borrow().segment_of(next)?.end);
             let end = runs
                 .last()

@@ -20,9 +20,9 @@ impl fmt::Display for Violation {
 
 /// Returns a [`Violation`] unless the condition holds.
 macro_rules! ensure {
-    ($condition:expr, $($why:tt)+) => {
+    ($condition:expr, $($message:tt)+) => {
         if !$condition {
-            return Err($crate::trace::Violation(format!($($why)+)));
+            return Err($crate::trace::Violation(format!($($message)+)));
         }
     };
 }

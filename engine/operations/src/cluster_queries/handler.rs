@@ -16,8 +16,8 @@ use serde::Serialize;
 
 use super::dead_letters::{as_broker, load_progress};
 use super::query::{
-    AboutBroker, AboutTopic, ClusterQuery, OffsetResult, Part, Partition, QueryEnvelope,
-    QueryResult, times,
+    BrokerOverview, ClusterQuery, OffsetResult, Part, Partition, QueryEnvelope, QueryResult,
+    TopicOverview, times,
 };
 use super::{QUICK_TIMEOUT, READ_TIMEOUT, redrive};
 use crate::coordinator::groups::backup;
@@ -196,13 +196,13 @@ fn to_json(response: impl Serialize) -> Result<String, Rejection> {
 }
 
 /// Returns this broker's status.
-pub(super) async fn broker_status(shard: &Rc<Shard>) -> Result<AboutBroker, Rejection> {
+pub(super) async fn broker_status(shard: &Rc<Shard>) -> Result<BrokerOverview, Rejection> {
     let traffic = observe::traffic(shard).await?;
     let listeners = shard.config().kafka_listeners();
     let protocols = listeners.iter();
     let protocols = protocols.map(|it| (it.name.to_string(), it.protocol.name().to_owned()));
     let health = observe::broker_health(shard).await?;
-    Ok(AboutBroker {
+    Ok(BrokerOverview {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         http: shard.http().map(|http| http.to_string()),
         http_tls: shard.config().https().is_some(),
@@ -219,11 +219,11 @@ pub(super) async fn broker_status(shard: &Rc<Shard>) -> Result<AboutBroker, Reje
     })
 }
 
-async fn topics(shard: &Rc<Shard>) -> Result<Vec<AboutTopic>, Rejection> {
+async fn topics(shard: &Rc<Shard>) -> Result<Vec<TopicOverview>, Rejection> {
     let sums = figures::by_topic(shard).await?.into_iter();
-    let mut sums: Vec<AboutTopic> = sums.map(|(topic, sum)| AboutTopic(topic, sum)).collect();
+    let mut sums: Vec<TopicOverview> = sums.map(|(topic, sum)| TopicOverview(topic, sum)).collect();
     if sums.len() > MAX_TOPICS {
-        sums.select_nth_unstable_by_key(MAX_TOPICS, |AboutTopic(_, sum)| {
+        sums.select_nth_unstable_by_key(MAX_TOPICS, |TopicOverview(_, sum)| {
             std::cmp::Reverse(sum.bytes)
         });
         sums.truncate(MAX_TOPICS);

@@ -50,7 +50,7 @@ use crate::operations::{Caller, CallerIdentity};
 
 pub use lag::LagHistory;
 pub(crate) use query::QueryEnvelope;
-pub use query::{AboutBroker, AboutTopic, ClusterQuery, Partition};
+pub use query::{BrokerOverview, ClusterQuery, Partition, TopicOverview};
 use query::{QueryResult, rejection};
 pub use redrive::{Redrive, Redrives};
 
@@ -114,7 +114,7 @@ impl ClusterQueries {
 
     /// Returns this broker's status, as it would be reported to other brokers.
     #[boxed]
-    pub async fn own(&self) -> Result<AboutBroker, Rejection> {
+    pub async fn own(&self) -> Result<BrokerOverview, Rejection> {
         handler::broker_status(&self.shard).await
     }
 

@@ -34,10 +34,10 @@ pub(super) enum QueryResult<A> {
 /// A query to another broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ClusterQuery {
-    /// The broker's traffic and faults. Returns [`AboutBroker`].
+    /// The broker's traffic and faults. Returns [`BrokerOverview`].
     Broker,
     /// Per-topic totals over the open partitions that the broker leads. Returns a list of
-    /// [`AboutTopic`].
+    /// [`TopicOverview`].
     Topics,
     /// The figures of open partitions. Returns a list of [`Partition`] with `Figures`.
     Partitions(Vec<Partition>),
@@ -145,7 +145,7 @@ impl From<Partition> for LogId {
 /// A broker's status.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct AboutBroker {
+pub struct BrokerOverview {
     pub version: String,
     /// The configured address of its console.
     pub http: Option<String>,
@@ -166,7 +166,7 @@ pub struct AboutBroker {
     pub set_aside: SetAside,
 }
 
-impl AboutBroker {
+impl BrokerOverview {
     /// Returns the broker's `/troubles`, with up to `limit` partitions that the caller may describe.
     pub fn report(&self, may_describe: TopicFilter<'_>, limit: usize) -> ProblemsDocument {
         let visible = self.troubles.iter().filter(|it| may_describe(&it.topic));
@@ -182,7 +182,7 @@ impl AboutBroker {
 
 /// A topic's totals on one broker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct AboutTopic(#[serde(with = "as_text")] pub TopicId, pub Sum);
+pub struct TopicOverview(#[serde(with = "as_text")] pub TopicId, pub Sum);
 
 /// The result of an offset lookup, or an error code and message.
 pub(crate) type OffsetResult = Result<Option<u64>, (i16, String)>;

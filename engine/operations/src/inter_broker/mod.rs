@@ -129,7 +129,7 @@ pub(crate) async fn handle<R: TypedRequest>(
     let Some(broker) = message.forward_to else {
         return request.serve(shard).await.map(ResponseBody::encode);
     };
-    shard.reach(broker, RECEIVER).await?;
+    shard.connect_to(broker, RECEIVER).await?;
     let message = InterBrokerRequest {
         api: R::API,
         forward_to: None,

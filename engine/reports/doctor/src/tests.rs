@@ -276,7 +276,7 @@ fn slow_writes_are_attributed_by_their_stage() {
 }
 
 #[test]
-fn pauses_and_cpu_quotas_are_not_blamed_on_the_disk() {
+fn pauses_and_cpu_quotas_are_not_attributed_to_the_disk() {
     check(&[Pauses], |it| {
         it.shards[3].paused_us.insert("stopped".to_owned(), 900_000);
         record(it, 1, Stage::Device, 900);
@@ -287,7 +287,7 @@ fn pauses_and_cpu_quotas_are_not_blamed_on_the_disk() {
 }
 
 #[test]
-fn a_starved_broker_is_not_blamed_on_the_disk() {
+fn a_starved_broker_is_not_attributed_to_the_disk() {
     check(&[StolenCpu], |it| {
         it.is_disk_slow = true;
         record(it, 1, Stage::Device, 900);
@@ -299,7 +299,7 @@ fn a_starved_broker_is_not_blamed_on_the_disk() {
 }
 
 #[test]
-fn a_cpu_quota_is_not_blamed_on_neighbours_or_the_network() {
+fn a_cpu_quota_is_not_attributed_to_neighbours_or_the_network() {
     let symptoms = |it: &mut BrokerSample| {
         it.shards[0].counters.run_queue_us = 500_000;
         (it.host.tcp_retransmitted, it.host.tcp_sent) = (20, 1000);

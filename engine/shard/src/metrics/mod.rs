@@ -114,7 +114,7 @@ impl ShardMetrics {
     }
 
     /// Raises a counter to a total that is maintained elsewhere. The counter never decreases.
-    pub fn reach(&self, counter: Counter, total: u64) {
+    pub fn raise_to(&self, counter: Counter, total: u64) {
         let cell = &self.inner.counters[counter as usize];
         cell.set(cell.get().max(total));
     }

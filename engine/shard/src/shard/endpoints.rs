@@ -56,11 +56,11 @@ impl ClientEndpoints {
             return;
         };
         let (datagrams, attempts) = (endpoint.datagrams(), endpoint.counters());
-        metrics.reach(Counter::Datagrams, datagrams.received.get());
-        metrics.reach(Counter::DatagramsForwarded, datagrams.forwarded_out.get());
+        metrics.raise_to(Counter::Datagrams, datagrams.received.get());
+        metrics.raise_to(Counter::DatagramsForwarded, datagrams.forwarded_out.get());
         let ignored = datagrams.garbage.get() + datagrams.dropped_full.get();
-        metrics.reach(Counter::DatagramsIgnored, ignored);
+        metrics.raise_to(Counter::DatagramsIgnored, ignored);
         let rejected = attempts.rejected.get() + attempts.failed.get() + attempts.timed_out.get();
-        metrics.reach(Counter::ConnectionsRefused, rejected);
+        metrics.raise_to(Counter::ConnectionsRefused, rejected);
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct ClosedSizes(RefCell<BTreeMap<LogId, (u64, Instant)>>);
 struct ShardLoad {
     replicas: Vec<ReplicaLoad>,
     /// For each directory, the size of the files that are kept for reuse and freed on demand.
-    spare_bytes: Vec<u64>,
+    recycled_bytes: Vec<u64>,
 }
 
 impl Shard {
@@ -60,7 +60,7 @@ impl Shard {
         for directory in &mut directories {
             let spare = loads
                 .iter()
-                .map(|it| it.spare_bytes[usize::from(directory.index)])
+                .map(|it| it.recycled_bytes[usize::from(directory.index)])
                 .sum();
             directory.used = directory.used.saturating_sub(spare);
         }
@@ -137,14 +137,14 @@ async fn measure(shard: Rc<Shard>, logs: Vec<LogId>) -> Result<ShardLoad, Reject
         replicas.push(replica);
     }
     shard.closed_sizes.0.replace(closed);
-    let spare_bytes = shard
+    let recycled_bytes = shard
         .directories()
         .iter()
         .map(|it| it.storage().stats().recycled_bytes)
         .collect();
     Ok(ShardLoad {
         replicas,
-        spare_bytes,
+        recycled_bytes,
     })
 }
 

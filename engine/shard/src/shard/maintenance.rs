@@ -194,9 +194,11 @@ async fn maintain_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, is_round:
         partition.write();
     }
     let is_full = log.is_out_of_space();
-    let spare_bytes = || partition.directory().storage().stats().recycled_bytes;
+    let recycled_bytes = || partition.directory().storage().stats().recycled_bytes;
     if is_full
-        || is_round && spare_bytes() > 0 && space().is_some_and(|it| it.usable < spare_bytes())
+        || is_round
+            && recycled_bytes() > 0
+            && space().is_some_and(|it| it.usable < recycled_bytes())
     {
         super::spare_files::release_all(shard);
     }

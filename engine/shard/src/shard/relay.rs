@@ -27,7 +27,7 @@ const CONNECT_WAIT: Duration = Duration::from_millis(250);
 const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Maximum brokers tried as the relay for one request.
-const RELAYS: usize = 2;
+const MAX_RELAYS: usize = 2;
 
 impl Shard {
     /// Sends a request to a shard of another broker. The caller must apply a timeout.
@@ -102,7 +102,7 @@ impl Shard {
     /// The same as [`Peers::call`].
     #[boxed]
     pub async fn relay(&self, relayed: Relayed) -> Result<Response, Rejection> {
-        let peers = self.reach(relayed.broker, relayed.shard).await?;
+        let peers = self.connect_to(relayed.broker, relayed.shard).await?;
         let request = Request::Transaction(Box::new(relayed.request));
         peers.call(relayed.broker, relayed.shard, &request).await
     }
@@ -127,7 +127,7 @@ impl Shard {
     /// # Errors
     /// `BROKER_NOT_AVAILABLE` if that takes longer than a relay may hold a request.
     #[boxed]
-    pub async fn reach(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Rejection> {
+    pub async fn connect_to(&self, broker: BrokerId, shard: ShardId) -> Result<&Peers, Rejection> {
         let peers = self.other_brokers()?;
         if !peers.connects_within(broker, shard, CONNECT_WAIT).await {
             let message = format!("broker {} cannot reach broker {broker}", self.broker());
@@ -153,7 +153,7 @@ impl Shard {
         let third = third.filter(|it| it.id != to && it.id != self.broker());
         let active = third.filter(|it| cluster.is_active(it.id));
         let shards = active.map(|it| (it.id, ShardId(self.id().0 % it.shards.max(1))));
-        shards.take(RELAYS).collect()
+        shards.take(MAX_RELAYS).collect()
     }
 }
 

@@ -60,7 +60,7 @@ impl Shard {
         self.gather_memory();
         self.gather_journal();
         self.metrics
-            .reach(Counter::Stalls, self.task_watch.stalls());
+            .raise_to(Counter::Stalls, self.task_watch.stalls());
         gather_ring(&self.metrics);
         self.endpoints.gather(&self.metrics);
     }
@@ -209,10 +209,10 @@ impl Shard {
         }
         let sum = |field: fn(&JournalStats) -> u64| journals.iter().map(field).sum::<u64>();
         let metrics = &self.metrics;
-        metrics.reach(Counter::JournalWrites, sum(|it| it.writes));
-        metrics.reach(Counter::JournalRuns, sum(|it| it.runs));
-        metrics.reach(Counter::JournalWriteBytes, sum(|it| it.written_bytes));
-        metrics.reach(Counter::JournalCarriedBytes, sum(|it| it.relocated_bytes));
+        metrics.raise_to(Counter::JournalWrites, sum(|it| it.writes));
+        metrics.raise_to(Counter::JournalRuns, sum(|it| it.runs));
+        metrics.raise_to(Counter::JournalWriteBytes, sum(|it| it.written_bytes));
+        metrics.raise_to(Counter::JournalCarriedBytes, sum(|it| it.relocated_bytes));
         metrics.set(Gauge::JournalHeldBytes, sum(|it| it.held_bytes));
         let logs = directories().map(|it| it.storage().journal_logs().len() as u64);
         metrics.set(Gauge::JournalHeldLogs, logs.sum());
@@ -238,8 +238,8 @@ pub(super) fn gather_ring(metrics: &ShardMetrics) {
     metrics.set(Gauge::OpenFiles, open.saturating_sub(done.closed));
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     metrics.add(Counter::TaskMicros, micros(done.ran));
-    metrics.reach(Counter::CpuMicros, micros(thread_time()));
-    metrics.reach(
+    metrics.raise_to(Counter::CpuMicros, micros(thread_time()));
+    metrics.raise_to(
         Counter::RunQueueMicros,
         micros(SchedulerStats::open().read().waiting),
     );

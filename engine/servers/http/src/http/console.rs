@@ -11,7 +11,7 @@ use futures_lite::future::poll_fn;
 use millrace_latency::Document;
 use millrace_model::{BrokerId, ErrorCode, TopicId};
 use millrace_operations::cluster_queries::{
-    AboutBroker, AboutTopic, ClusterQueries, ClusterQuery, FailedBroker,
+    BrokerOverview, ClusterQueries, ClusterQuery, FailedBroker, TopicOverview,
 };
 use millrace_operations::observe::{self, ClusterSummary};
 use millrace_operations::operations::Caller;
@@ -55,7 +55,7 @@ pub(super) struct Console {
     pub(super) sessions: Sessions,
     pub(super) cluster_queries: Rc<ClusterQueries>,
     /// Recent samples of each broker's report.
-    pub(super) brokers: Samples<HashMap<BrokerId, AboutBroker>>,
+    pub(super) brokers: Samples<HashMap<BrokerId, BrokerOverview>>,
     /// Recent samples of per-topic totals, for computing rates.
     topics: Samples<HashMap<TopicId, Sum>>,
     /// Recent samples of the latencies and per-shard counters of all brokers.
@@ -84,9 +84,9 @@ pub(super) struct TopicRates {
 /// The status reports of all brokers.
 #[derive(Default)]
 pub(super) struct Brokers {
-    pub(super) now: Rc<HashMap<BrokerId, AboutBroker>>,
+    pub(super) now: Rc<HashMap<BrokerId, BrokerOverview>>,
     /// An earlier sample and its age.
-    pub(super) earlier: Option<(Duration, Rc<HashMap<BrokerId, AboutBroker>>)>,
+    pub(super) earlier: Option<(Duration, Rc<HashMap<BrokerId, BrokerOverview>>)>,
     pub(super) failed_brokers: Vec<FailedBroker>,
 }
 
@@ -212,7 +212,7 @@ impl Console {
             .await;
         let mut sums = figures::by_topic(&self.shard).await?;
         let mut pace = self.shard.pace();
-        for AboutTopic(topic, sum) in responses
+        for TopicOverview(topic, sum) in responses
             .into_iter()
             .flat_map(|(_, response): (_, Vec<_>)| response)
         {

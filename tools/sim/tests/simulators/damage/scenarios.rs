@@ -108,8 +108,8 @@ fn a_rolled_back_leader_adopts_a_log_that_starts_at_or_after_its_end() {
                 ("min.insync.replicas", min_in_sync),
                 ("segment.ms", if is_sealed { "500" } else { "3600000" }),
             ];
-            let of_broker = "auto.replica.rebalance.enable = false";
-            let script = Script::start_with_voters(1, 3, &[3, 2, 1], &settings, of_broker);
+            let broker_settings = "auto.replica.rebalance.enable = false";
+            let script = Script::start_with_voters(1, 3, &[3, 2, 1], &settings, broker_settings);
             script.produce(0..20);
             script.stop(3);
             let older = files::snapshot(&script.disk(3));
@@ -149,8 +149,8 @@ fn an_emptied_log_leads_beside_an_older_one_that_has_diverged() {
         ("remote.storage.enable", "false"),
         ("min.insync.replicas", "2"),
     ];
-    let of_broker = "auto.replica.rebalance.enable = false";
-    let script = Script::start_with_voters(1, 1, &[3, 2], &settings, of_broker);
+    let broker_settings = "auto.replica.rebalance.enable = false";
+    let script = Script::start_with_voters(1, 1, &[3, 2], &settings, broker_settings);
     script.produce(0..10);
     let shorter = files::snapshot(&script.disk(3));
     let restore = |broker, older: &_| {
@@ -453,8 +453,8 @@ fn a_rolled_back_voter_and_a_lagging_one_do_not_outvote_the_third() {
 /// Starts three voters and a topic on `replicas`.
 fn with_frequent_snapshots(seed: u64, replicas: &[u32]) -> Script {
     let settings = [("remote.storage.enable", "false")];
-    let of_broker = "auto.replica.rebalance.enable = false";
-    let script = Script::start_with_voters(seed, 3, replicas, &settings, of_broker);
+    let broker_settings = "auto.replica.rebalance.enable = false";
+    let script = Script::start_with_voters(seed, 3, replicas, &settings, broker_settings);
     script.snapshot_frequently();
     script
 }

@@ -257,7 +257,7 @@ impl Reader<'_> {
     fn adaptive(&mut self, listener: Option<&Endpoint>, advertised: &[Endpoint]) -> Client {
         let name = listener.map_or(DEFAULT_NAME, |listener| &listener.name);
         // With one listener on each side the names need not match, unless that hides a protocol.
-        let own = match advertised {
+        let own_advertised = match advertised {
             [endpoint]
                 if self
                     .protocol_of(&endpoint.name)
@@ -270,7 +270,7 @@ impl Reader<'_> {
                 address_of(advertised, name)
             }
         };
-        if own.as_ref().is_some_and(is_wildcard) {
+        if own_advertised.as_ref().is_some_and(is_wildcard) {
             self.report.add_warning(format!("{ADVERTISED}: {WILDCARD}"));
         }
         let configured = self.layer.kafka(LISTENERS);
@@ -287,7 +287,7 @@ impl Reader<'_> {
             name: name.to_owned(),
             protocol: ListenerProtocol::Adaptive,
             address: address.or_else(|| configured.map(|configured| configured.with_text("none"))),
-            advertised: own,
+            advertised: own_advertised,
         }
     }
 
@@ -316,13 +316,13 @@ impl Reader<'_> {
             let has_host = !["0.0.0.0:", "[::]:", "*:", ":"]
                 .iter()
                 .any(|wildcard| address.text.starts_with(wildcard));
-            let own = (advertised.is_empty() && has_host && address.text.contains(':'))
+            let own_advertised = (advertised.is_empty() && has_host && address.text.contains(':'))
                 .then(|| address.clone());
             clients.push(Client {
                 name: name.clone(),
                 protocol,
                 address: Some(address.clone()),
-                advertised: address_of(advertised, name).or(own),
+                advertised: address_of(advertised, name).or(own_advertised),
             });
         }
         if let Some(name) = self.inter_broker(listeners, advertised) {

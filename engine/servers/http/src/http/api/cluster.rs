@@ -9,7 +9,7 @@ use millrace_console::responses::{
 use millrace_controller::{KAFKA_LISTENER, QUIC_LISTENER};
 use millrace_latency::Counts;
 use millrace_model::{BrokerId, ErrorCode, sort};
-use millrace_operations::cluster_queries::{AboutBroker, ClusterQuery, FailedBroker};
+use millrace_operations::cluster_queries::{BrokerOverview, ClusterQuery, FailedBroker};
 use millrace_operations::observe;
 use millrace_operations::operations;
 use millrace_operations::operations::broker_settings;
@@ -96,7 +96,7 @@ pub(super) async fn respond(request: &Request<'_>) -> ApiResult {
 }
 
 /// Returns a cluster member's named listeners. Their protocols are known only if it has responded.
-fn registered_listeners(broker: &cluster::Broker, info: Option<&AboutBroker>) -> Vec<Listener> {
+fn registered_listeners(broker: &cluster::Broker, info: Option<&BrokerOverview>) -> Vec<Listener> {
     let endpoints = broker.endpoints.iter();
     let named_endpoints =
         endpoints.filter(|it| ![QUIC_LISTENER, KAFKA_LISTENER].contains(&it.listener.as_str()));
@@ -179,8 +179,8 @@ fn rates(brokers: &Brokers, requested: impl Fn(BrokerId) -> bool) -> Option<Rate
     // Subtraction saturates because a restarted broker's counters start from zero.
     let pairs = brokers.now.iter().filter(|(id, _)| requested(**id));
     let pairs = pairs.filter_map(|(id, now)| Some((now, earlier.get(id)?)));
-    let pairs: Vec<(&AboutBroker, &AboutBroker)> = pairs.collect();
-    let rate = |counter: fn(&AboutBroker) -> u64| {
+    let pairs: Vec<(&BrokerOverview, &BrokerOverview)> = pairs.collect();
+    let rate = |counter: fn(&BrokerOverview) -> u64| {
         let deltas = pairs
             .iter()
             .map(|(now, before)| counter(now).saturating_sub(counter(before)));
