@@ -109,8 +109,18 @@ fn superlinear_costs(operation: Operation, shapes: impl IntoIterator<Item = Shap
             false => previous,
         };
         for cost in Cost::ALL {
-            let of = |it| per_unit(it)[cost as usize];
-            let (before, now) = (of(previous).max(of(journaled)), of(measured));
+            let of = |it: &Measurement| per_unit(it)[cost as usize];
+            let (mut before, now) = (of(previous).max(of(journaled)), of(measured));
+            // Each metadata change wakes the other shards, so this cost begins at two shards.
+            if (operation, cost, smaller.shards) == (Operation::Restart, Cost::CrossShardWake, 1) {
+                before = of(&measure(
+                    operation,
+                    Shape {
+                        shards: 2,
+                        ..*smaller
+                    },
+                ));
+            }
             let slack = slack(operation, cost) * (1.0 + FIXED_UNITS / measured.units as f64);
             if now > MAX_GROWTH * before + slack {
                 findings.push(format!("{cost:?}: {before:.1} to {now:.1} at {shape:?}"));
