@@ -56,7 +56,9 @@ pub(super) fn check(
     let new = 1 << 30;
     script.produce(new..new + 1);
     // Only an operator can end a transaction whose marker and coordinator state are both lost.
-    let may_hang = target == Target::WholeDisk && damage == Damage::Cut;
+    let cuts_all_logs =
+        matches!(target, Target::WholeLog | Target::WholeDisk) && damage == Damage::Cut;
+    let may_hang = cuts_all_logs && !intact.contains(&(cluster.end - 1));
     let mut served = BTreeSet::new();
     script.until("the new record is served", || {
         script.advance(Duration::from_secs(1));
