@@ -12,7 +12,7 @@ mod expiry;
 mod file_watch;
 mod identity;
 mod inputs;
-mod life;
+mod lifecycle;
 pub(crate) mod opening;
 mod registration;
 mod renewal;

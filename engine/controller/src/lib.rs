@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | `core` | drives the state machines and sorts their effects; never awaits |
 //! | `state` | the state of the duties below; does not depend on `core` |
-//! | `asks` | pending changes: proposed here, forwarded, or waiting for a leader |
+//! | `pending_changes` | changes that are proposed here, forwarded, or waiting for a leader |
 //! | `projection` | the state on which the leader plans requests, including uncommitted changes |
 //! | `snapshots` | decides when a snapshot is due |
 //! | `status_requests` | quorum status requests |
@@ -38,7 +38,6 @@
 //! served until the other brokers take them over.
 
 mod access_guard;
-mod asks;
 mod balancing;
 mod client;
 mod condition;
@@ -50,6 +49,7 @@ mod leader_discovery;
 mod lifecycle;
 mod listeners;
 mod metadata_log;
+mod pending_changes;
 mod port_probes;
 mod projection;
 mod random_ids;

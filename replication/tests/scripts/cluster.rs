@@ -4,7 +4,7 @@
 //! BROKER`, `fence BROKER`, `stop BROKER`, `cordon BROKER`, `uncordon BROKER`, `unregister BROKER`,
 //! `create NAME 1,2,3 [2,3,1...] [KEY=VALUE...]`, `place NAME PARTITIONS REPLICAS`, `grow NAME
 //! TOTAL`, `delete NAME`, `set NAME KEY=VALUE`, `reset NAME KEY`, `alter NAME-PARTITION isr=1,2
-//! [by=BROKER] [leader-epoch=N] [epoch=N] [life=BROKER:EPOCH] [recovering]`, `reassign
+//! [by=BROKER] [leader-epoch=N] [epoch=N] [broker-epoch=BROKER:EPOCH] [recovering]`, `reassign
 //! NAME-PARTITION 4,5,6`, `cancel NAME-PARTITION`, `resign NAME-PARTITION by=BROKER
 //! [leader-epoch=N]`, `prefer NAME-PARTITION`, `unclean NAME-PARTITION`, `producer-ids BROKER`,
 //! `level N`, `show`, `brokers`, `unbalanced MOST`, `drains MOST`, `widenings MOST`
@@ -247,7 +247,7 @@ impl Machine {
         let now = self.state.partition(log).cloned().unwrap_or_default();
         let broker = value(words, "by").map_or(now.leader.unwrap_or_default(), id);
         let number = |name: &str| value(words, name).map(|text| text.parse::<u32>().unwrap());
-        let broker_epoch = value(words, "life").map(|text| {
+        let broker_epoch = value(words, "broker-epoch").map(|text| {
             let (broker, epoch) = text.split_once(':').unwrap();
             (id(broker), BrokerEpoch(epoch.parse().unwrap()))
         });
@@ -328,7 +328,7 @@ impl Machine {
         let line = |broker: &millrace_replication::cluster::Broker| {
             let cordoned = if broker.cordoned { " cordoned" } else { "" };
             format!(
-                "{} life {} {:?}{cordoned}",
+                "{} broker-epoch {} {:?}{cordoned}",
                 broker.id, broker.epoch, broker.state
             )
         };

@@ -175,7 +175,7 @@ impl Machine {
             },
             ["stand", broker, ..] => {
                 let status = BrokerStatus {
-                    broker_epoch: BrokerEpoch(number(value(words, "life").unwrap())),
+                    broker_epoch: BrokerEpoch(number(value(words, "broker-epoch").unwrap())),
                     eligible: !words.contains(&"fenced"),
                     has_disk_fault: words.contains(&"disk-fault"),
                 };
@@ -227,7 +227,8 @@ impl Machine {
     fn fetch(&mut self, broker: BrokerId, end: Offset, words: &[&str]) -> FollowerMessage {
         let epoch = value(words, "epoch").map_or(5, |epoch| epoch.parse().unwrap());
         let existing = self.sessions.get(&broker).copied();
-        let broker_epoch = value(words, "life").map(|text| BrokerEpoch(text.parse().unwrap()));
+        let broker_epoch =
+            value(words, "broker-epoch").map(|text| BrokerEpoch(text.parse().unwrap()));
         let broker_epoch = broker_epoch.or(existing.map(|session| session.broker_epoch));
         let broker_epoch = broker_epoch.unwrap_or(BrokerEpoch(1));
         let reused = existing

@@ -46,7 +46,7 @@ pub(super) struct Incarnation {
 impl Incarnation {
     /// Frees the disk and schedules the faults.
     pub(super) fn begin(&self) {
-        trace!(self.world, "life {}: {:?}", self.epoch, self.allowed);
+        trace!(self.world, "incarnation {}: {:?}", self.epoch, self.allowed);
         self.disk.set_capacity(None);
         if !self.last {
             self.plan_faults();

@@ -14,7 +14,7 @@ use millrace_storage::disk::files::{DirectIo, FileDisk, probe};
 use millrace_storage::disk::{IoQueue, ShardDisk};
 
 use super::StartError;
-use super::life::ShardInputs;
+use super::lifecycle::ShardInputs;
 
 /// Opens the disk of each directory.
 pub(super) async fn open_disks(inputs: &ShardInputs) -> Result<Vec<ShardDisk>, StartError> {

@@ -21,7 +21,7 @@ use millrace_shard::shard::{ShardRegistry, apply_catch_up_limits};
 
 use super::StartError;
 use super::identity::Identity;
-use super::life::{ShardInputs, ShardListeners, StartupRole};
+use super::lifecycle::{ShardInputs, ShardListeners, StartupRole};
 use super::stores::SharedStores;
 use crate::watchdog::{self, Watchdog};
 

@@ -30,7 +30,7 @@ use millrace_tier::Bucket;
 use super::StartError;
 use super::identity::Identity;
 use super::inputs::{Ready, SharedShardInputs};
-use super::life::{self, ShardListeners};
+use super::lifecycle::{self, ShardListeners};
 use super::registration::{StartupInfo, controller_identity, endpoints};
 use super::sockets::{Addresses, BoundListener};
 use super::stores::SharedStores;
@@ -158,12 +158,13 @@ impl SimulatedBroker {
         let (all_inputs, inboxes, ready) = all_inputs.all(shard_listeners.collect());
         let shards = Rc::<RefCell<Vec<_>>>::default();
         let disks = [vec![setup.disk], setup.further_disks].concat();
-        let begin = |inputs: life::ShardInputs| {
+        let begin = |inputs: lifecycle::ShardInputs| {
             let (shard, disks) = (ShardId(inputs.id.0.into()), disks.clone());
             let shards = Rc::clone(&shards);
             let started = move |shard: &Rc<Shard>| shards.borrow_mut().push(Rc::downgrade(shard));
             let bucket = setup.bucket.clone();
-            let shard_task = async move { life::run(inputs, Some(disks), bucket, started).await };
+            let shard_task =
+                async move { lifecycle::run(inputs, Some(disks), bucket, started).await };
             world.start(process, shard, shard_task)
         };
         let outcomes = all_inputs.into_iter().map(begin).collect();

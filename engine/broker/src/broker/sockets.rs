@@ -7,7 +7,7 @@ use millrace_model::ShardCount;
 use millrace_net::{Forwarding, SocketOptions, Steering, TcpGroup, bind_group, bind_tcp_group};
 
 use super::StartError;
-use super::life::{ShardListeners, ShardSockets};
+use super::lifecycle::{ShardListeners, ShardSockets};
 
 /// All listening sockets of a broker.
 pub(super) struct Sockets {

@@ -11,7 +11,7 @@ use std::sync::Once;
 use millrace_model::ShardId;
 use millrace_runtime::{Kind, Running, Start};
 
-use super::life::{self, ShardInputs};
+use super::lifecycle::{self, ShardInputs};
 use super::{StartError, slice};
 
 /// The shard threads, each with a channel that disconnects when the shard exits. Each thread
@@ -45,7 +45,7 @@ impl Threads {
                 if let Err(error) = slice::shorten() {
                     tracing::debug!(%error, "cannot set the time slice of this shard; it keeps the default");
                 }
-                life::run(inputs, None, None, |_| {}).await
+                lifecycle::run(inputs, None, None, |_| {}).await
             });
             let started = started.map_err(|error| StartError::Executor {
                 shard: id,

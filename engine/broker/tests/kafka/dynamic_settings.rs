@@ -111,7 +111,11 @@ fn broker_settings_apply_immediately_and_survive_a_restart() {
     );
     for round in 0..2 {
         let broker = &described(&mut kafka, own)[name];
-        assert_eq!(broker.value.as_deref(), Some("123456789"), "life {round}");
+        assert_eq!(
+            broker.value.as_deref(),
+            Some("123456789"),
+            "incarnation {round}"
+        );
         assert_eq!(
             sources(broker),
             [BROKER_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE]

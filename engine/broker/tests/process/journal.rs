@@ -138,7 +138,7 @@ fn an_orderly_stop_leaves_the_journal_empty() {
         }
         drop(kafka);
         assert!(broker.terminate().success());
-        assert_eq!(journals(directory.path()), ["1000"], "life {round}");
+        assert_eq!(journals(directory.path()), ["1000"], "incarnation {round}");
     }
     // The journal is empty and can be removed.
     fs::remove_dir_all(directory.path().join("data/journal")).unwrap();

@@ -24,7 +24,7 @@ topics that one Metadata | engine/servers/kafka/src/cluster/metadata.rs | MAX_CR
 partitions in one Describe | engine/servers/kafka/src/admin/cluster.rs | MAX_PARTITIONS_PER_RESPONSE
 brokers in a cluster | replication/src/metadata/limits.rs | MAX_BROKERS
 voters of | engine/base/config/src/config/cluster.rs | MAX_VOTERS
-metadata changes waiting | engine/controller/src/asks.rs | MAX_PENDING_CHANGES
+metadata changes waiting | engine/controller/src/pending_changes.rs | MAX_PENDING_CHANGES
 size of a request in which | engine/servers/kafka/src/connection/frames.rs | MAX_MEMBER_REQUEST_LEN
 uncompressed size of a batch in | storage/model/src/batch/parts.rs | MAX_UNCOMPRESSED_LEN
 size of any other request | engine/servers/kafka/src/connection/frames.rs | MAX_LEN_WITHOUT_RECORDS

@@ -24,7 +24,7 @@ mod inbox;
 mod info;
 pub mod journal;
 mod leadership;
-mod life;
+mod lifecycle;
 mod load;
 pub mod mailbox;
 mod maintenance;
@@ -100,7 +100,7 @@ use tiering::{Tiering, TieringState, Uploads};
 
 pub use directories::{Directories, DirectoryPlan};
 pub use dynamic::{apply_catch_up_limits, controller_settings};
-pub use life::{ShardParts, storage};
+pub use lifecycle::{ShardParts, storage};
 pub use metadata::{
     MetadataImage, check_changes, default_replication, max_batch_len, overrides, partition_count,
     settings_of as topic_settings_of,

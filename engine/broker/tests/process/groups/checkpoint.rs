@@ -49,7 +49,7 @@ fn a_long_log_is_replaced_by_a_checkpoint_and_a_kill_then_loses_nothing() {
         while rig.metric("millrace_group_checkpoints_total") == 0 {
             assert!(
                 since.elapsed() < Duration::from_secs(20),
-                "life {incarnation}"
+                "incarnation {incarnation}"
             );
         }
         rig.kill();

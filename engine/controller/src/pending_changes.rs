@@ -30,6 +30,9 @@ use super::state::pending_changes::{ChangeOrigin, NOW, Pending, PendingChanges, 
 use super::state::replies::{Outcome, PeerReply};
 use super::status_requests::reported;
 
+/// The released logger name of this module.
+const LOGGER: &str = "millrace_controller::asks";
+
 /// Total timeout for a change, including retries. An election takes at most one second.
 const CHANGE_TIMEOUT_MS: u64 = 10_000;
 
@@ -90,7 +93,7 @@ impl Core {
     ) {
         match PeerRequest::from_bytes(request) {
             Err(error) => {
-                tracing::warn!(%from, %error, "invalid request from another controller");
+                tracing::warn!(target: LOGGER, %from, %error, "invalid request from another controller");
                 let rejection = Rejection::new(ErrorCode::InvalidRequest, error.to_string());
                 let _ = reply.try_send(Err(rejection));
             }
@@ -159,7 +162,7 @@ impl Core {
                     self.respond(now, pending, at, outcome)
                 }
                 Ok(_) | Err(_) => {
-                    tracing::debug!(%to, "the outcome of a forwarded change is unknown");
+                    tracing::debug!(target: LOGGER, %to, "the outcome of a forwarded change is unknown");
                     self.invalidate_presumed_leader(now, Some(to));
                     self.retry(
                         now,
@@ -318,6 +321,7 @@ impl Core {
         {
             let level = LARGE_METADATA;
             tracing::info!(
+                target: LOGGER,
                 level,
                 "raising the feature level, because a request exceeds the limits of earlier releases"
             );

@@ -47,6 +47,9 @@ use crate::partition::{DirectoryParts, Partition};
 use crate::peers::Peers;
 use crate::tasks;
 
+/// The released logger name of this module.
+const LOGGER: &str = "millrace_engine::shard::life";
+
 /// Maximum logs whose checkpoints are written concurrently at shutdown.
 const CONCURRENT_CHECKPOINTS: usize = 16;
 
@@ -262,7 +265,7 @@ impl Shard {
             let pending =
                 self.round_trip(other, |reply| Message::Image(Arc::clone(&published), reply));
             if let Err(rejection) = pending.await {
-                millrace_log::error!(shard = %other, refusal = %rejection, "cannot send a metadata change to a shard");
+                millrace_log::tracing::error!(target: LOGGER, shard = %other, refusal = %rejection, "cannot send a metadata change to a shard");
             }
         };
         let others = self.all_shards().filter(|other| *other != self.id());
@@ -299,7 +302,7 @@ impl Shard {
             let log = partition.log();
             log.stop_compaction().await;
             if let Err(error) = log.confirm_last_write().await {
-                millrace_log::error!(partition = partition.name(), %error, "a log was not closed cleanly");
+                millrace_log::tracing::error!(target: LOGGER, partition = partition.name(), %error, "a log was not closed cleanly");
                 unwritten += usize::from(log.durable_end() < log.accepted_end());
             }
         }
@@ -308,7 +311,7 @@ impl Shard {
         }
         let checkpoint = async |partition: Rc<Partition>| {
             if let Err(error) = partition.log().checkpoint().await {
-                millrace_log::debug!(partition = partition.name(), %error, "cannot write a checkpoint");
+                millrace_log::tracing::debug!(target: LOGGER, partition = partition.name(), %error, "cannot write a checkpoint");
             }
         };
         let open = self.partitions.all_open().into_iter();
