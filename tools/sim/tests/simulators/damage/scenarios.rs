@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use millrace_engine::planted as engine;
+use millrace_kafka::Response;
 use millrace_model::{BrokerId, ErrorCode};
 use millrace_runtime::simulated::ProcessId;
+use millrace_sim::brokers::requests;
 use millrace_storage::disk::Disk;
 use millrace_storage::planted as storage;
 
@@ -593,4 +595,52 @@ fn a_repaired_leader_without_a_successor_leads_again() {
     script.restart(3);
     script.produce(20..30);
     assert_eq!(script.read(2, 0..30), Vec::from_iter(0..30));
+}
+
+/// Only 16 partitions of a shard catch up at a time, so most of these wait in its queue.
+#[test]
+fn a_rolled_back_leader_catches_up_on_many_partitions() {
+    const PARTITIONS: i32 = 50;
+    let scenario = || {
+        let settings = [
+            ("remote.storage.enable", "false"),
+            ("min.insync.replicas", "2"),
+        ];
+        let broker_settings = "auto.replica.rebalance.enable = false";
+        let script = Script::start_with_voters(1, 3, &[3, 2, 1], &settings, broker_settings);
+        let create = requests::create_topic_on("many", PARTITIONS, &[3, 2, 1], &settings);
+        let _ = script.call(1, 5, create);
+        // Every broker receives the request, and only a partition's leader accepts its batch.
+        let produce_at = |offset: i64| {
+            script.advance(Duration::from_secs(10));
+            let batch = requests::batch(None, Some(b"value"), script.now());
+            let request = requests::produce("many", 0..PARTITIONS, batch);
+            let mut offsets = Vec::new();
+            for broker in REPLICAS {
+                let Response::Produce(response) = script.call(broker, 9, request.clone()) else {
+                    panic!("the response is of another API");
+                };
+                let results = response.responses[0].partition_responses.iter();
+                let accepted = results.filter(|it| it.error_code == 0);
+                offsets.extend(accepted.map(|it| it.base_offset));
+            }
+            assert_eq!(offsets, [offset; PARTITIONS as usize]);
+        };
+        produce_at(0);
+        script.stop(3);
+        let older = files::snapshot(&script.disk(3));
+        script.restart(3);
+        produce_at(1);
+        REPLICAS.iter().for_each(|it| script.stop(*it));
+        let (disk, target) = (script.disk(3), Target::WholeLog);
+        assert!(files::apply(&disk, ALL_LOGS, target, Damage::Older, &older));
+        [1, 3].iter().for_each(|it| script.restart(*it));
+        script.advance(Duration::from_secs(5));
+        script.restart(2);
+        produce_at(2);
+    };
+    assert_fails_only_with_fault(
+        || engine::plant(Some(engine::Planted::LogsNotCompared)),
+        scenario,
+    );
 }
