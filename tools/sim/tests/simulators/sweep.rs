@@ -96,7 +96,7 @@ fn measure(operation: Operation, shape: Shape) -> Measurement {
 fn superlinear_costs(operation: Operation, shapes: impl IntoIterator<Item = Shape>) -> Vec<String> {
     let runs = Vec::from_iter(shapes.into_iter().map(|it| (it, measure(operation, it))));
     let mut findings = Vec::new();
-    for ((smaller, previous), (shape, measured)) in runs.iter().zip(&runs[1..]) {
+    for ((smaller, previous), (shape, measured)) in runs.iter().zip(runs.iter().skip(1)) {
         // The journal starts after a second of load, so a larger size can have its costs as well.
         let journaled = match measured.has_journal && !previous.has_journal {
             true => &measure(
