@@ -22,6 +22,9 @@ const RECORD_LEN: usize = 1024;
 const WARM_UP: u64 = 8;
 const EXCHANGES: u64 = 32;
 
+/// The work of replication depends on the order of events, so its counts are medians of this many seeds.
+const SCHEDULES: u64 = 15;
+
 /// A cluster, a topic with a replica on each broker, and a client's requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -60,13 +63,17 @@ impl Scenario {
     /// If a request fails.
     #[must_use]
     pub fn measure(self) -> (Counts, u64) {
-        // Other seeds show how much a count depends on the schedule.
-        let seed = std::env::var("MILLRACE_COSTS_SEED")
-            .map_or(SEED, |it| it.parse().expect("the seed is a number"));
-        let world = World::new(seed);
-        let machines = machines(SEED, self.brokers.into(), self.shards, LITTLE_MEMORY);
-        let cluster = ScriptedCluster::start_on("costs", world, machines);
-        let counts = cluster.complete(self.run(cluster.client.clone()));
+        let schedules = if self.brokers > 1 { SCHEDULES } else { 1 };
+        let mut runs = Vec::from_iter((SEED..SEED + schedules).map(|seed| {
+            let world = World::new(seed);
+            let machines = machines(SEED, self.brokers.into(), self.shards, LITTLE_MEMORY);
+            let cluster = ScriptedCluster::start_on("costs", world, machines);
+            cluster.complete(self.run(cluster.client.clone()))
+        }));
+        let counts = std::array::from_fn(|cost| {
+            runs.sort_by_key(|it| it[cost]);
+            runs[runs.len() / 2][cost]
+        });
         let batches = match self.exchange {
             Exchange::Produce(requests) => requests * self.partitions.unsigned_abs(),
             Exchange::Fetch(_) => 1,
