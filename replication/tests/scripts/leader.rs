@@ -1,9 +1,9 @@
 //! Drives the leader state machine. The leader is broker 1 in epoch 5, and its earlier records have
 //! epoch 4.
 //!
-//! Commands: `become_leader replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
-//! END`, `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker_epoch=N] [anew]`, `stand BROKER
-//! broker_epoch=N [fenced] [disk-fault]`, `tick TIME`, `committed ISR version=N`, `answer ID
+//! Commands: `lead replicas=1,2,3 isr=1,2 start=100 hw=90 min=2 [lag=MS]`, `alone END`, `local
+//! END`, `fetch BROKER END at=TIME [last=EPOCH] [epoch=N] [broker-epoch=N] [anew]`, `stand BROKER
+//! broker-epoch=N [fenced] [disk-fault]`, `tick TIME`, `committed ISR version=N`, `answer ID
 //! rejected|unknown|outdated at=TIME`, `answer ID ISR version=N`, `delete START`, `compacted END`,
 //! `lost BROKER`, `min N`.
 //!

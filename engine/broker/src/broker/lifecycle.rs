@@ -51,6 +51,9 @@ use millrace_tier::Bucket;
 use super::stores::SharedStores;
 use super::{StartError, directories};
 
+/// The released logger name of this module.
+const LOGGER: &str = "millrace_engine::broker::life";
+
 /// Upper bound on the QUIC idle timeout, regardless of `connections.max.idle.ms`. A live native
 /// client sends several keep-alives in this time, unlike an idle Kafka client, so the state of a
 /// vanished client can be released sooner.
@@ -317,7 +320,7 @@ fn open_to_clients(
     for (index, socket) in sockets.kafka {
         match TcpAcceptor::new(socket, shard.spinner()) {
             Ok(acceptor) => acceptors.push((index, acceptor)),
-            Err(error) => tracing::error!(%error, "cannot serve Kafka clients"),
+            Err(error) => tracing::error!(target: LOGGER, %error, "cannot serve Kafka clients"),
         }
     }
     kafka::serve(shard, acceptors);
@@ -394,9 +397,9 @@ async fn serve(shard: Rc<Shard>, endpoint: ShardEndpoint) -> usize {
     endpoint
         .shut_down("the broker is shutting down", CLOSE_TIMEOUT)
         .await;
-    tracing::debug!(shard = %shard.id(), "stopped serving clients");
+    tracing::debug!(target: LOGGER, shard = %shard.id(), "stopped serving clients");
     let unwritten = shard.flush().await;
-    tracing::debug!(shard = %shard.id(), unwritten, "closed the logs");
+    tracing::debug!(target: LOGGER, shard = %shard.id(), unwritten, "closed the logs");
     or(quiesce(), sleep(QUIESCE_TIMEOUT)).await;
     unwritten
 }

@@ -23,7 +23,7 @@ const WARM_UP: u64 = 8;
 const EXCHANGES: u64 = 32;
 
 /// The work of replication depends on the order of events, so its counts are medians of this many seeds.
-const SCHEDULES: u64 = 15;
+const SEED_COUNT: u64 = 15;
 
 /// A cluster, a topic with a replica on each broker, and a client's requests.
 #[derive(Clone, Copy, Debug)]
@@ -63,8 +63,8 @@ impl Scenario {
     /// If a request fails.
     #[must_use]
     pub fn measure(self) -> (Counts, u64) {
-        let schedules = if self.brokers > 1 { SCHEDULES } else { 1 };
-        let mut runs = Vec::from_iter((SEED..SEED + schedules).map(|seed| {
+        let seeds = if self.brokers > 1 { SEED_COUNT } else { 1 };
+        let mut runs = Vec::from_iter((SEED..SEED + seeds).map(|seed| {
             let world = World::new(seed);
             let machines = machines(SEED, self.brokers.into(), self.shards, LITTLE_MEMORY);
             let cluster = ScriptedCluster::start_on("costs", world, machines);

@@ -609,7 +609,8 @@ fn a_rolled_back_leader_catches_up_on_many_partitions() {
         let broker_settings = "auto.replica.rebalance.enable = false";
         let script = Script::start_with_voters(1, 3, &[3, 2, 1], &settings, broker_settings);
         let create = requests::create_topic_on("many", PARTITIONS, &[3, 2, 1], &settings);
-        let _ = script.call(1, 5, create);
+        let response = script.call(1, 5, create);
+        assert!(matches!(response, Response::CreateTopics(it) if it.topics[0].error_code == 0));
         // Every broker receives the request, and only a partition's leader accepts its batch.
         let produce_at = |offset: i64| {
             script.advance(Duration::from_secs(10));
